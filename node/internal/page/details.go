@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/quorate/quorate/internal/text"
+	"github.com/quorate/quorate/internal/wiring"
 	"github.com/quorate/quorate/node/internal/kinds"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/setting"
@@ -102,12 +103,10 @@ func (v *view) claimsSection(title, verb string, holders, waiters []recipes.Cont
 
 func readSubscribers(ctx context.Context, c *recipes.Client, name string, v *view) (Section, error) {
 	s := Section{ID: "subscribers", Title: "Topic " + name, Heads: []string{"Subscriber", "State"}}
-	all, err := c.Topics(ctx) // Topic.Info needs a watch, which the page's client lacks
-	at := slices.IndexFunc(all, func(info recipes.TopicInfo) bool { return info.Name == name })
-	if at < 0 {
+	t, err := wiring.Of(c).ReadTopic(ctx, name) // Topic.Info needs a watch, which the page's client lacks
+	if err != nil || t.Published == 0 && len(t.Subscribers) == 0 {
 		return s, err
 	}
-	t := all[at]
 	s.Summary.Text, s.Empty = fmt.Sprintf("Messages retained: %d, in %s.", t.Messages, text.SizeRoundedUp(int64(t.Bytes))), "It has no named subscriber."
 	if newest := Moment(t.Newest, v.At); t.Messages > 0 && !t.Newest.IsZero() {
 		s.Summary.Text += fmt.Sprintf(" The newest is from %s, %s.", newest.Main[0], newest.More[0])
