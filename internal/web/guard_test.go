@@ -85,7 +85,8 @@ func TestMountedHandler(t *testing.T) {
 		}},
 		// see TestHandlerOperates in node
 		{"With `Operate`, they may take locks and items from their holders, read earlier values of settings, and remove data.", write, nil},
-		{"The values of secret settings are served only with `Secrets` or `Operate`.", read, nil}, // see handler_secret_test.go in node
+		{"The values of secret settings are served only with `Secrets` or `Operate`.", read, nil},       // see handler_secret_test.go in node
+		{"The keys of rows, and the errors of reconcilers, are served only with `Operate`.", read, nil}, // see TestRowKeysAndSecretsAreHidden in node
 		{"Topics are served only with `Topics`. Then `Write` lets callers publish, and `Hold` lets them be subscribers.", write,
 			nil}, // see TestHandlerTopics in node
 	}

@@ -148,13 +148,30 @@ type countingKV struct {
 }
 
 func (k countingKV) Get(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
-	r, err := k.KV.Get(ctx, key, opts...)
-	if key == "users/" {
-		if *k.counts++; err == nil && len(r.Kvs) > 0 {
+	k.record(clientv3.OpGet(key, opts...))
+	return k.KV.Get(ctx, key, opts...)
+}
+
+func (k countingKV) Txn(ctx context.Context) clientv3.Txn { return countingTxn{k.KV.Txn(ctx), k} }
+
+func (k countingKV) record(op clientv3.Op) {
+	if string(op.KeyBytes()) == "users/" {
+		if *k.counts++; !op.IsCountOnly() {
 			k.t.Error("the page has read rows")
 		}
 	}
-	return r, err
+}
+
+type countingTxn struct {
+	clientv3.Txn
+	kv countingKV
+}
+
+func (t countingTxn) Then(ops ...clientv3.Op) clientv3.Txn {
+	for _, op := range ops {
+		t.kv.record(op)
+	}
+	return t.Txn.Then(ops...)
 }
 
 func TestTablesAreCountedRarely(t *testing.T) {

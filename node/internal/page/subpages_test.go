@@ -232,7 +232,7 @@ func TestScheduleStates(t *testing.T) {
 		_, overview := get(page.Node{}, v.Etcd())
 		_, own := getQuery(page.Node{}, v.Etcd(), "?queue=schedule/backup")
 		for _, body := range []string{overview, own} {
-			wantTexts(t, body, true, "<bdi>abandoned<", `"Next" class="short"><bdi>paused<`)
+			wantTexts(t, body, true, "<bdi>cancelled<", `"Next" class="short"><bdi>paused<`)
 			wantTexts(t, body, false, "overdue", "<bdi>running</bdi></td>")
 		}
 		wantTexts(t, own, true, "It is paused", "<code>peer queue resume schedule/backup</code>")

@@ -123,8 +123,8 @@ func TestForgottenDrain(t *testing.T) {
 		s.check(web.Drain(ctx, "a"))
 		s.expect(5*time.Minute, "while another instance serves", "")
 		s.check(b.Close(ctx))
-		s.expect(time.Minute, "within the first minute", "")
-		s.expect(25*time.Second, "after a minute", problem)
+		s.expect(59*time.Second, "within the first minute", "")
+		s.expect(26*time.Second, "after a minute", problem)
 		register("b")
 		s.expect(15*time.Second, "when the other one is back", "")
 
