@@ -4,3 +4,6 @@ package version
 
 // Quorate is the version of this source. packaging/release refuses a tag that differs from it.
 const Quorate = "1.7.0"
+
+// OldestPeer is the oldest release with which this one is tested in one cluster.
+const OldestPeer = "1.6.0"
