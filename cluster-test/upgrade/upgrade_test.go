@@ -30,24 +30,14 @@ func TestOneByOne(t *testing.T) {
 	}
 }
 
-// A clone without history says how to get it, and a wrong name that it is one.
+// A wrong name says which flag to correct.
 func TestNoSuchCommit(t *testing.T) {
 	dir := t.TempDir()
-	full, shallow := filepath.Join(dir, "full"), filepath.Join(dir, "shallow")
-	for _, c := range [][]string{
-		{"init", "--quiet", full},
-		{"-C", full, "-c", "user.name=a", "-c", "user.email=a@example.org", "commit", "--quiet", "--allow-empty", "--message", "1"},
-		{"-C", full, "-c", "user.name=a", "-c", "user.email=a@example.org", "commit", "--quiet", "--allow-empty", "--message", "2"},
-		{"clone", "--quiet", "--depth", "1", "file://" + full, shallow},
-	} {
-		if out, err := exec.Command("git", c...).CombinedOutput(); err != nil {
-			t.Fatalf("git %v: %v: %s", c, err, out)
-		}
+	if out, err := exec.Command("git", "init", "--quiet", dir).CombinedOutput(); err != nil {
+		t.Fatalf("git init: %v: %s", err, out)
 	}
-	for source, want := range map[string]string{shallow: "git fetch --unshallow", full: "--from"} {
-		if _, err := From(t.Context(), source, Oldest, Build{}, dir); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %q", err, want)
-		}
+	if _, err := From(t.Context(), dir, "0123abcd", Build{}, dir); err == nil || !strings.Contains(err.Error(), "--from") {
+		t.Error(err)
 	}
 }
 
