@@ -2,6 +2,7 @@ package memberdir
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"io/fs"
 	"maps"
@@ -26,18 +27,15 @@ func (d Dir) ReadRecords(selects func(key string) bool) (Records, error) {
 		if keys == nil {
 			return nil
 		}
-		return keys.ForEach(func(_, v []byte) error { return all.add(v, selects, true) })
+		return keys.ForEach(func(_, v []byte) error { return all.add(v, selects) })
 	})
 }
 
-// add decodes a record of the database, if its key is selected. It replaces an earlier one only if isNewer is set.
-func (all Records) add(record []byte, selects func(key string) bool, isNewer bool) error {
+// add decodes a record of the database, and stores it if its key is selected.
+func (all Records) add(record []byte, selects func(key string) bool) error {
 	key, _, err := keyAndLease(record)
 	if err != nil || !selects(string(key)) {
 		return err
-	}
-	if !isNewer && all[string(key)] != nil {
-		return nil
 	}
 	kv := new(mvccpb.KeyValue)
 	if err := proto.Unmarshal(record, kv); err != nil {
@@ -56,52 +54,58 @@ func (r Retained) ReadRecords(selects func(key string) bool, snapshot *Dir) (Rec
 	if errors.Is(err, fs.ErrNotExist) {
 		return all, nil
 	}
-	if err != nil {
-		if newest, isComplete := d.readSince(snapshot, selects); isComplete {
-			all, err = newest, nil
-		} else {
-			maps.Copy(all, newest)
+	if err != nil { // the newest records may lie beyond the unreadable part
+		newest := Records{}
+		if newest.addSince(d, snapshot, selects) == nil {
+			return newest, newest.addWAL(r, selects)
 		}
+		maps.Copy(all, newest)
 	}
+	return all, cmp.Or(all.addWAL(r, selects), err)
+}
+
+var errNoSharedRecord = errors.New("the database and the snapshot have no record in common")
+
+// addSince adds the records of d that are newer than snapshot. After an error, it has added the readable ones.
+func (all Records) addSince(d Dir, snapshot *Dir, selects func(key string) bool) error {
+	if snapshot == nil {
+		return all.addBackwards(d, nil, selects)
+	}
+	return viewDB(snapshot.DB(), func(tx *bolt.Tx) error { return all.addBackwards(d, tx.Bucket(schema.Key.Name()), selects) })
+}
+
+// addBackwards reads the database of d from its end. It returns nil at the first record that shared has too, since both
+// have the same history before that record. shared may be nil.
+func (all Records) addBackwards(d Dir, shared *bolt.Bucket, selects func(key string) bool) error {
+	isNewest := func(key string) bool { return selects(key) && all[key] == nil }
+	return viewDB(d.DB(), func(tx *bolt.Tx) error {
+		c := tx.Bucket(schema.Key.Name()).Cursor()
+		for rev, record := c.Last(); rev != nil; rev, record = c.Prev() {
+			if err := all.add(record, isNewest); err != nil {
+				return err
+			}
+			if shared != nil && len(record) > 0 && bytes.Equal(shared.Get(rev), record) {
+				return nil
+			}
+		}
+		return errNoSharedRecord
+	})
+}
+
+// addWAL adds the puts that the database has not applied. If its applied index is unreadable, addWAL adds those of the
+// whole WAL, and returns that error.
+func (all Records) addWAL(r Retained, selects func(key string) bool) error {
 	var applied uint64
-	if dbErr := viewDB(d.DB(), func(tx *bolt.Tx) error { applied = appliedIndex(tx); return nil }); dbErr != nil {
-		err = dbErr
-	}
-	// A corrupt WAL hides little, since a member commits revocations and secret marks to its database within a second.
+	err := viewDB(Dir{Data: r.Dir}.DB(), func(tx *bolt.Tx) error { applied = appliedIndex(tx); return nil })
+	// A corrupt WAL is no error: it hides little, since a member commits revocations and secret marks to its database
+	// within a second.
 	_ = EachEntry(r.walDir(), applied, func(e *raftpb.Entry) {
 		var request pb.InternalRaftRequest
 		if e.GetType() == raftpb.EntryNormal && proto.Unmarshal(e.Data, &request) == nil {
 			all.applyPuts(request.Put, request.Txn, selects)
 		}
 	})
-	return all, err
-}
-
-// readSince reads the database backwards, up to an unreadable part, or to a record that snapshot has too. It is complete
-// in the second case, since both share the history before that record.
-func (d Dir) readSince(snapshot *Dir, selects func(key string) bool) (all Records, isComplete bool) {
-	all = Records{}
-	read := func(isShared func(rev, record []byte) bool) error {
-		return viewDB(d.DB(), func(tx *bolt.Tx) error {
-			c := tx.Bucket(schema.Key.Name()).Cursor()
-			for rev, v := c.Last(); rev != nil && !isComplete; rev, v = c.Prev() {
-				if err := all.add(v, selects, false); err != nil {
-					return err
-				}
-				isComplete = isShared(rev, v)
-			}
-			return nil
-		})
-	}
-	if snapshot == nil {
-		_ = read(func(_, _ []byte) bool { return false })
-		return all, false
-	}
-	_ = viewDB(snapshot.DB(), func(tx *bolt.Tx) error {
-		keys := tx.Bucket(schema.Key.Name())
-		return read(func(rev, record []byte) bool { return len(record) > 0 && bytes.Equal(keys.Get(rev), record) })
-	})
-	return all, isComplete
+	return err
 }
 
 // applyPuts counts the puts of a WAL entry in all branches, committed or not, and ignores deletions. So a version may be
