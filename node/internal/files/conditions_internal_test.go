@@ -58,15 +58,15 @@ func TestCommitConditions(t *testing.T) {
 			terms:      filekeys.Terms{Guard: &guard},
 			record:     filekeys.Record{V: 1, Sum: strings.Repeat("a", 64), Put: "mine"},
 		}
-		now, next := record{revision: s.set(filekeys.CurrentKey("x"), "")}, record{revision: s.set(filekeys.PendingKey("x"), "")}
-		s.view.has["x"] = map[string]hasRecord{}
+		current, pending := record{revision: s.set(filekeys.CurrentKey("x"), "")}, record{revision: s.set(filekeys.PendingKey("x"), "")}
+		s.view.inventories["x"] = map[string]inventoryRecord{}
 		for _, node := range []string{"self", "other"} {
 			s.view.machines[node] = filekeys.Machine{}
-			s.view.has["x"][node] = hasRecord{filekeys.Inventory{Sums: []string{p.record.Sum}}, s.set(filekeys.InventoryKey(node, "x"), "")}
+			s.view.inventories["x"][node] = inventoryRecord{filekeys.Inventory{Sums: []string{p.record.Sum}}, s.set(filekeys.InventoryKey(node, "x"), "")}
 		}
 		_, copies, _ := p.countReplicas(nil, nil)
 		s.set(changed, "")
-		if _, ok, err := p.commit(t.Context(), now, next, copies); p.unconfirmed == 0 && (err != nil || ok != (changed == "nothing")) {
+		if _, ok, err := p.commit(t.Context(), current, pending, copies); p.unconfirmed == 0 && (err != nil || ok != (changed == "nothing")) {
 			t.Errorf("%s has changed, and the version is committed: %t (%v)", changed, ok, err)
 		}
 	}
@@ -79,7 +79,8 @@ func TestPutAwaitsDiscoveredNodes(t *testing.T) {
 		name:       "x",
 		discovery:  discovery{first: time.Now().Add(time.Hour), awaited: []string{"slow", "dead"}},
 	}
-	p.view.machines["self"], p.view.has["x"] = filekeys.Machine{}, map[string]hasRecord{"self": {Inventory: filekeys.Inventory{Sums: []string{""}}}}
+	p.view.machines["self"] = filekeys.Machine{}
+	p.view.inventories["x"] = map[string]inventoryRecord{"self": {Inventory: filekeys.Inventory{Sums: []string{""}}}}
 	if got, _, _ := p.countReplicas(map[string]string{"slow": "address"}, nil); got != (replicaCount{complete: 1, pending: 1}) {
 		t.Errorf("%+v", got)
 	}
@@ -103,8 +104,8 @@ func TestWithdrawalConditions(t *testing.T) {
 	lease, err := s.etcd.Grant(t.Context(), 3600)
 	s.must(err)
 	r := reconciler{Replicator: s.Replicator, roundEpoch: s.epoch, lease: lease.ID, written: map[string]lastWrite{}}
-	seen := keys{now: record{filekeys.Record{V: 1, Number: 1, Sum: sums[1]}, s.set(filekeys.CurrentKey("x"), "")}}
-	r.updateLink("x", seen.now)
+	seen := keys{current: record{filekeys.Record{V: 1, Number: 1, Sum: sums[1]}, s.set(filekeys.CurrentKey("x"), "")}}
+	r.updateLink("x", seen.current)
 	r.updateLink("x", record{Record: filekeys.Record{V: 1, Number: 2, Sum: strings.Repeat("a", 64)}})
 	if s.store.Current("x").Number != 1 {
 		t.Fatal("the link names a version that is not here")
@@ -114,7 +115,7 @@ func TestWithdrawalConditions(t *testing.T) {
 	if !s.store.IsComplete("x", sums[0]) {
 		t.Fatal("it has removed a version by an outdated view")
 	}
-	for seen.now.revision = revision; !r.advertiseAndPrune("x", seen); {
+	for seen.current.revision = revision; !r.advertiseAndPrune("x", seen); {
 	}
 	s.work.Wait()
 	if s.store.IsComplete("x", sums[0]) {
@@ -134,8 +135,8 @@ func TestRemovalNeedsNoLease(t *testing.T) {
 	imported, err := s.store.ImportDir(t.Context(), "x", src, store.Base{})
 	s.must(err)
 	imported.Release()
-	s.view.names["x"] = keys{now: record{filekeys.Record{V: 1, Number: 2, Deleted: true}, s.set(filekeys.CurrentKey("x"), "")}}
-	s.view.filesRev, s.view.hasRev = 1, 1
+	s.view.names["x"] = keys{current: record{filekeys.Record{V: 1, Number: 2, Deleted: true}, s.set(filekeys.CurrentKey("x"), "")}}
+	s.view.filesRev, s.view.inventoryRev = 1, 1
 	r := reconciler{Replicator: s.Replicator}
 	r.reconcile()
 	s.work.Wait()
@@ -159,8 +160,8 @@ func TestLinkPrecedesInventory(t *testing.T) {
 		return imported.Sum
 	}
 	sum := copyInto(store.New(store.Config{Dir: t.TempDir()}))
-	s.view.names["x"] = keys{now: record{filekeys.Record{V: 1, Number: 1, Sum: sum}, 1}}
-	s.view.filesRev, s.view.hasRev = 1, 1
+	s.view.names["x"] = keys{current: record{filekeys.Record{V: 1, Number: 1, Sum: sum}, 1}}
+	s.view.filesRev, s.view.inventoryRev = 1, 1
 	s.RPC = func() string { // reconcile calls this between updating the symlinks and the inventory
 		s.work.Wait() // the round's own fetch finds no source
 		copyInto(s.store)
@@ -197,8 +198,8 @@ func TestExchange(t *testing.T) {
 	if err := <-ended; !errors.Is(err, recipes.ErrClosed) {
 		t.Errorf("the put: %v", err)
 	}
-	s.view.names["x"] = keys{now: record{Record: filekeys.Record{V: 1, Number: 2, Deleted: true, Put: "of the former cluster"}}}
-	s.view.filesRev, s.view.hasRev = 1, 1
+	s.view.names["x"] = keys{current: record{Record: filekeys.Record{V: 1, Number: 2, Deleted: true, Put: "of the former cluster"}}}
+	s.view.filesRev, s.view.inventoryRev = 1, 1
 	r := reconciler{Replicator: s.Replicator}
 	r.reconcile()
 	if !s.store.IsComplete("x", imported.Sum) {

@@ -82,10 +82,10 @@ func (r *reconciler) confirmView(ctx context.Context, names map[string]keys) boo
 	}
 	v := newView()
 	for _, kv := range got.Kvs {
-		v.applyFiles("", recipes.Change{Key: string(kv.Key), Value: kv.Value, Revision: kv.ModRevision})
+		v.applyVersion(recipes.Change{Key: string(kv.Key), Value: kv.Value, Revision: kv.ModRevision})
 	}
 	for name, ks := range names {
-		if is := v.names[name].now; is.revision != ks.now.revision || is.Put != ks.now.Put {
+		if is := v.names[name].current; is.revision != ks.current.revision || is.Put != ks.current.Put {
 			return false
 		}
 	}

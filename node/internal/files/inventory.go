@@ -46,7 +46,7 @@ func (r *reconciler) updateInventory(names map[string]keys, at int64) {
 	var running map[string]string
 	absent := false
 	for _, name := range slices.Sorted(maps.Keys(names)) {
-		ver := version{name, names[name].now.Sum}
+		ver := version{name, names[name].current.Sum}
 		if ver.sum == "" || !r.servesFiles() {
 			continue
 		}
@@ -54,7 +54,7 @@ func (r *reconciler) updateInventory(names map[string]keys, at int64) {
 		if s.complete[ver] {
 			// The fetch may have finished after this pass updated the symlinks. A program that waits in Settled reads
 			// the symlink next, so that must change before the inventory does.
-			r.updateLink(name, names[name].now)
+			r.updateLink(name, names[name].current)
 			continue
 		}
 		if s.missing != "" {
@@ -76,7 +76,7 @@ func (r *reconciler) updateInventory(names map[string]keys, at int64) {
 func (rep *Replicator) describeGap(ver version, g gap, running map[string]string) string {
 	rep.mu.Lock()
 	defer rep.mu.Unlock()
-	for node, h := range rep.view.has[ver.name] {
+	for node, h := range rep.view.inventories[ver.name] {
 		if h.HasVersion(ver.sum) && running[node] != "" { // the keys of a replaced machine stay for a TTL
 			g.holders++
 		}
@@ -188,7 +188,7 @@ func (rep *Replicator) SoleReplicas(isRunning func(id string) bool) map[string]S
 	for _, rep := range rep.withApps() {
 		rep.mu.Lock()
 		for _, name := range slices.Sorted(maps.Keys(rep.view.names)) {
-			ver := version{name, rep.view.names[name].now.Sum}
+			ver := version{name, rep.view.names[name].current.Sum}
 			node := rep.soleHolder(ver, isRunning)
 			if was, found := soles[node]; node == "" || (found && was.Replicating) {
 				continue
@@ -206,7 +206,7 @@ func (rep *Replicator) soleHolder(ver version, isRunning func(id string) bool) (
 	if rep.inventory.complete[ver] { // its key may not be written yet
 		sole = rep.cfg.ID()
 	}
-	for node, h := range rep.view.has[ver.name] {
+	for node, h := range rep.view.inventories[ver.name] {
 		if ver.sum == "" || node == sole || !h.HasVersion(ver.sum) || !isRunning(node) {
 			continue
 		}
@@ -221,7 +221,7 @@ func (rep *Replicator) soleHolder(ver version, isRunning func(id string) bool) (
 // isReplicating reports whether a running machine other than holder is fetching the version. The caller holds mu.
 func (rep *Replicator) isReplicating(ver version, holder string, isRunning func(id string) bool) bool {
 	for node := range rep.view.machines {
-		if _, failed := rep.view.has[ver.name][node].Errors[ver.sum]; node != holder && !failed && isRunning(node) {
+		if _, failed := rep.view.inventories[ver.name][node].Errors[ver.sum]; node != holder && !failed && isRunning(node) {
 			return true
 		}
 	}

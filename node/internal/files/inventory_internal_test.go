@@ -39,7 +39,8 @@ func TestAbsentNodeCounts(t *testing.T) {
 	}{{-time.Hour, 0, false, verdictWait}, {joinTimeout, 2, false, verdictFail}, {joinTimeout, 2, true, verdictCommit}, {-time.Hour, 1, false, verdictCommit}} {
 		p := &put{Replicator: New(t.Context(), Config{ID: func() string { return "self" }}), name: "x", discovery: discovery{first: time.Now().Add(-tc.waited)}}
 		p.terms.Copies, p.nonStoring["down"] = tc.copies, tc.none
-		p.view.machines["self"], p.view.has["x"] = filekeys.Machine{}, map[string]hasRecord{"self": {Inventory: filekeys.Inventory{Sums: []string{""}}}}
+		p.view.machines["self"] = filekeys.Machine{}
+		p.view.inventories["x"] = map[string]inventoryRecord{"self": {Inventory: filekeys.Inventory{Sums: []string{""}}}}
 		if got, _, _ := p.countReplicas(nil, map[string]string{"down": "n2"}); got.decide(tc.copies) != tc.want {
 			t.Errorf("%+v: %+v", tc, got)
 		}
@@ -58,7 +59,7 @@ func TestReadOnlyMachineFails(t *testing.T) {
 	p.transport.Transport = server.Client().Transport.(*http.Transport)
 	p.Nodes = func() map[string]string { return map[string]string{"full": server.Listener.Addr().String()} }
 	p.view.machines["self"], p.view.machines["full"] = filekeys.Machine{}, filekeys.Machine{}
-	p.view.has["x"] = map[string]hasRecord{"self": {Inventory: filekeys.Inventory{Sums: []string{""}}}}
+	p.view.inventories["x"] = map[string]inventoryRecord{"self": {Inventory: filekeys.Inventory{Sums: []string{""}}}}
 	for try := 1; !p.readOnly["full"] && try < 30; try++ { // on a busy machine, a response may come too late
 		p.probeReadOnly(t.Context())
 	}

@@ -45,7 +45,7 @@ func (p *put) probeReadOnly(ctx context.Context) {
 	defer p.mu.Unlock()
 	p.readOnly, p.lastProbe = map[string]bool{}, time.Now()
 	for node := range p.view.machines {
-		h := p.view.has[p.name][node]
+		h := p.view.inventories[p.name][node]
 		if addrs[node] == "" || h.HasVersion(p.record.Sum) || h.Errors[p.record.Sum].Put == p.record.Put {
 			continue
 		}

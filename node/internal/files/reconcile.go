@@ -110,20 +110,22 @@ func (r *reconciler) reconcile() {
 		if r.verify {
 			r.store.Verify(name)
 		}
-		r.updateLink(name, ks.now)
-		for _, v := range []record{ks.now, ks.next} {
+		r.updateLink(name, ks.current)
+		for _, v := range []record{ks.current, ks.pending} {
 			if ver := (version{name, v.Sum}); v.Sum != "" && !wanted[ver] {
 				put := v.Put
-				if ks.next.Sum == v.Sum {
-					put = ks.next.Put
+				if ks.pending.Sum == v.Sum {
+					put = ks.pending.Put
 				}
-				wanted[ver] = r.maybeFetch(ver, put, v.Sum == ks.now.Sum)
+				wanted[ver] = r.maybeFetch(ver, put, v.Sum == ks.current.Sum)
 			}
 		}
 	}
 	r.cancelUnwanted(wanted)
 	if r.verify { // a container may have mounted the directory of a removed name, but an application must not leave any number of them
-		r.store.PruneEmpty(func(name string) bool { return names[name].now.Sum != "" || (r.app == "" && names[name].now.Deleted) })
+		r.store.PruneEmpty(func(name string) bool {
+			return names[name].current.Sum != "" || (r.app == "" && names[name].current.Deleted)
+		})
 	}
 	if len(names) == 0 {
 		return
@@ -135,7 +137,7 @@ func (r *reconciler) reconcile() {
 		if !writes && ks.hasVersion() {
 			continue
 		}
-		r.dropOrphan(name, ks.next)
+		r.dropOrphan(name, ks.pending)
 		if r.advertiseAndPrune(name, ks) {
 			continue
 		}
@@ -149,18 +151,18 @@ func (r *reconciler) reconcile() {
 
 // updateLink points the symlink at the version in the key "now". If that key is missing or unreadable, the symlink
 // stays: etcd may have been emptied.
-func (r *reconciler) updateLink(name string, now record) {
-	current := r.store.Current(name)
+func (r *reconciler) updateLink(name string, current record) {
+	linked := r.store.Current(name)
 	var err error
-	isBehind := current.Sum != now.Sum || current.Number != now.Number
+	isBehind := linked.Sum != current.Sum || linked.Number != current.Number
 	switch {
-	case now.Deleted && current.Sum != "":
+	case current.Deleted && linked.Sum != "":
 		if err = r.store.Unlink(name); err == nil {
-			r.cfg.Event(name, fmt.Sprintf("the files %s were removed by version %d", name, now.Number))
+			r.cfg.Event(name, fmt.Sprintf("the files %s were removed by version %d", name, current.Number))
 		}
-	case now.Sum != "" && isBehind && r.store.IsComplete(name, now.Sum):
-		if err = r.store.Switch(name, now.Record); err == nil {
-			r.cfg.Event(name, fmt.Sprintf("this machine has version %d of the files %s", now.Number, name))
+	case current.Sum != "" && isBehind && r.store.IsComplete(name, current.Sum):
+		if err = r.store.Switch(name, current.Record); err == nil {
+			r.cfg.Event(name, fmt.Sprintf("this machine has version %d of the files %s", current.Number, name))
 		}
 	default:
 		r.mu.Lock()
@@ -281,20 +283,20 @@ func (r *reconciler) cancelUnwanted(wanted map[version]bool) {
 // advertises. It returns false if the etcd write did not succeed.
 func (r *reconciler) advertiseAndPrune(name string, ks keys) bool {
 	now := time.Now()
-	if ks.now.Deleted { // keep no leftovers for a retry
+	if ks.current.Deleted { // keep no leftovers for a retry
 		now = now.Add(store.LeftoverTTL)
 	}
-	complete, drop := r.store.PlanGC(name, []string{ks.now.Sum, ks.next.Sum}, now)
+	complete, drop := r.store.PlanGC(name, []string{ks.current.Sum, ks.pending.Sum}, now)
 	if r.servesFiles() {
 		value := ""
 		if ks.hasVersion() {
-			value = filekeys.Encode(r.buildHas(name, complete, ks))
+			value = filekeys.Encode(r.buildInventory(name, complete, ks))
 		}
 		var unchanged []clientv3.Cmp
 		if len(drop) > 0 || value == "" { // otherwise a put could rely on a version that is being removed here
 			unchanged = []clientv3.Cmp{
-				clientv3.Compare(clientv3.ModRevision(filekeys.CurrentKey(name)), "=", ks.now.revision),
-				clientv3.Compare(clientv3.ModRevision(filekeys.PendingKey(name)), "=", ks.next.revision),
+				clientv3.Compare(clientv3.ModRevision(filekeys.CurrentKey(name)), "=", ks.current.revision),
+				clientv3.Compare(clientv3.ModRevision(filekeys.PendingKey(name)), "=", ks.pending.revision),
 			}
 		}
 		if !r.writeKey(filekeys.InventoryKey(r.cfg.ID(), name), value, unchanged...) {
@@ -309,19 +311,19 @@ func (r *reconciler) advertiseAndPrune(name string, ks keys) bool {
 	return true
 }
 
-func (r *reconciler) buildHas(name string, complete []string, ks keys) filekeys.Inventory {
+func (r *reconciler) buildInventory(name string, complete []string, ks keys) filekeys.Inventory {
 	current := r.store.Current(name)
 	h := filekeys.Inventory{V: filekeys.Format, Sums: complete, Current: current.Sum, Number: current.Number, Errors: map[string]filekeys.FetchError{}}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, sum := range []string{ks.now.Sum, ks.next.Sum} {
+	for _, sum := range []string{ks.current.Sum, ks.pending.Sum} {
 		// One refused connection is not reported as a failure.
 		if a := r.fetches[version{name, sum}]; a != nil && a.failed() && !slices.Contains(complete, sum) {
 			h.Errors[sum] = filekeys.FetchError{Why: a.reason, Put: a.put}
 		}
 	}
-	if err := r.linkErrs[name]; err != nil && ks.now.Sum != "" {
-		h.Errors[ks.now.Sum] = filekeys.FetchError{Why: reasonOf(err)}
+	if err := r.linkErrs[name]; err != nil && ks.current.Sum != "" {
+		h.Errors[ks.current.Sum] = filekeys.FetchError{Why: reasonOf(err)}
 	}
 	return h
 }
@@ -340,7 +342,7 @@ func (r *reconciler) writeKey(key, value string, conditions ...clientv3.Cmp) boo
 		return false
 	}
 	r.mu.Lock()
-	seen, seenAt := r.view.own[key], r.view.hasRev
+	seen, seenAt := r.view.ownValues[key], r.view.inventoryRev
 	r.mu.Unlock()
 	last, wrote := r.written[key]
 	alreadyAbsent := !wrote && value == "" && seen == ""
@@ -372,9 +374,9 @@ func (r *reconciler) writeKey(key, value string, conditions ...clientv3.Cmp) boo
 }
 
 // dropOrphan deletes the key "next" if this node wrote it for a put that has returned.
-func (r *reconciler) dropOrphan(name string, next record) {
+func (r *reconciler) dropOrphan(name string, pending record) {
 	r.mu.Lock()
-	orphan := next.Node == r.cfg.ID() && !r.puts[next.Put]
+	orphan := pending.Node == r.cfg.ID() && !r.puts[pending.Put]
 	r.mu.Unlock()
 	if !orphan {
 		return
@@ -382,7 +384,7 @@ func (r *reconciler) dropOrphan(name string, next record) {
 	ctx, cancel := context.WithTimeout(r.roundEpoch.ctx, requestTimeout)
 	defer cancel()
 	key := filekeys.PendingKey(name)
-	if _, err := r.etcd.Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(key), "=", next.revision)).Then(clientv3.OpDelete(key)).Commit(); err != nil {
+	if _, err := r.etcd.Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(key), "=", pending.revision)).Then(clientv3.OpDelete(key)).Commit(); err != nil {
 		r.retry = true
 	}
 }

@@ -72,7 +72,7 @@ type discovery struct {
 // each machine without one. running and others are the results of Nodes and Known. The caller holds mu.
 func (p *put) countReplicas(running, others map[string]string) (t replicaCount, copies []clientv3.Cmp, lacking []string) {
 	for node, m := range p.view.machines {
-		h := p.view.has[p.name][node]
+		h := p.view.inventories[p.name][node]
 		switch wrong, failed := h.Errors[p.record.Sum]; {
 		case h.HasVersion(p.record.Sum):
 			t.complete++
@@ -116,7 +116,7 @@ func (p *put) countReplicas(running, others map[string]string) (t replicaCount, 
 
 // awaitReplicas waits until enough machines have the version. It returns nil if the caller must read the
 // keys again: the key "next" has changed, or it is time to check the put's guard condition.
-func (p *put) awaitReplicas(ctx context.Context, next record) ([]clientv3.Cmp, error) {
+func (p *put) awaitReplicas(ctx context.Context, pending record) ([]clientv3.Cmp, error) {
 	recheck := time.NewTimer(time.Second)
 	defer recheck.Stop()
 	for {
@@ -126,8 +126,8 @@ func (p *put) awaitReplicas(ctx context.Context, next record) ([]clientv3.Cmp, e
 			running, others = p.Nodes(), p.Known()
 		}
 		p.mu.Lock()
-		changed, seen := p.notifier.Changed(), p.view.isFresh() && p.view.filesRev >= next.revision
-		stillNext := p.view.names[p.name].next.revision == next.revision
+		changed, seen := p.notifier.Changed(), p.view.isFresh() && p.view.filesRev >= pending.revision
+		stillNext := p.view.names[p.name].pending.revision == pending.revision
 		t, copies, lacking := p.countReplicas(running, others)
 		p.mu.Unlock()
 		p.stage = fmt.Sprintf("%d machines had the new version; %s", t.complete, joinReasons(lacking))

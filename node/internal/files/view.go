@@ -6,21 +6,24 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A view caches the decoded keys for files. Replicator.mu guards it.
+// A view caches the decoded keys of package filekeys. Replicator.mu guards it.
 type view struct {
-	names    map[string]keys
-	machines map[string]filekeys.Machine     // by node
-	has      map[string]map[string]hasRecord // by name, then by node
-	own      map[string]string               // the values of this node's keys, by key
+	names       map[string]keys                       // each name that has a key "now" or "next"
+	machines    map[string]filekeys.Machine           // the nodes that store files, by node
+	inventories map[string]map[string]inventoryRecord // the keys "has": by name, then by node
+	ownValues   map[string]string                     // the undecoded values of this node's keys "has", by key
 
-	// The revisions up to which the two prefixes are known; 0 while the cache is stale.
-	filesRev, hasRev int64
+	// The revisions up to which FilesPrefix and InventoryPrefix are known; 0 while that cache is stale.
+	filesRev, inventoryRev int64
 }
 
-// keys holds the keys "now" and "next" of one name.
-type keys struct{ now, next record }
+// keys holds the two version keys of one name.
+type keys struct {
+	current record // the key "now": the version that programs see
+	pending record // the key "next": the version whose put is in progress
+}
 
-func (ks keys) hasVersion() bool { return ks.now.Sum != "" || ks.next.Sum != "" }
+func (ks keys) hasVersion() bool { return ks.current.Sum != "" || ks.pending.Sum != "" }
 
 // A record is the decoded value of a key "now" or "next". If the value is unreadable, only revision is set.
 type record struct {
@@ -28,7 +31,8 @@ type record struct {
 	revision int64 // 0 if there is no key
 }
 
-type hasRecord struct {
+// An inventoryRecord lists the versions of one name that are on one machine's disk.
+type inventoryRecord struct {
 	filekeys.Inventory
 	revision int64
 }
@@ -37,33 +41,36 @@ type hasRecord struct {
 type version struct{ name, sum string }
 
 func newView() view {
-	return view{names: map[string]keys{}, machines: map[string]filekeys.Machine{}, has: map[string]map[string]hasRecord{}, own: map[string]string{}}
+	return view{
+		names: map[string]keys{}, machines: map[string]filekeys.Machine{},
+		inventories: map[string]map[string]inventoryRecord{}, ownValues: map[string]string{},
+	}
 }
 
-func (v *view) isFresh() bool { return v.filesRev > 0 && v.hasRev > 0 }
+func (v *view) isFresh() bool { return v.filesRev > 0 && v.inventoryRev > 0 }
 
-// watchPrefix keeps one prefix of the view up to date.
-func (rep *Replicator) watchPrefix(prefix string, rev *int64, apply func(self string, c recipes.Change)) {
+// watchPrefix keeps one prefix of the view up to date. It calls apply and setRevision under rep.mu.
+func (rep *Replicator) watchPrefix(prefix string, apply func(recipes.Change), setRevision func(int64)) {
 	for changes, fresh := range rep.Recipes.Keys(prefix).Watch(rep.ctx) {
 		rep.load.own.Add(int64(len(changes)))
+		if !fresh.StaleSince.IsZero() {
+			fresh.Revision = 0
+		}
 		rep.mu.Lock()
 		for _, c := range changes {
-			apply(rep.cfg.ID(), c)
-			if node, _, ok := filekeys.SplitInventoryKey(c.Key); ok && !c.Gone {
-				delete(rep.nonStoring, node)
-			}
+			apply(c)
 		}
-		*rev = fresh.Revision
-		if !fresh.StaleSince.IsZero() {
-			*rev = 0
-		}
+		setRevision(fresh.Revision)
 		rep.notifier.Broadcast()
 		rep.mu.Unlock()
 		rep.wake()
 	}
 }
 
-func (v *view) applyFiles(_ string, c recipes.Change) {
+func (v *view) setFilesRev(revision int64)     { v.filesRev = revision }
+func (v *view) setInventoryRev(revision int64) { v.inventoryRev = revision }
+
+func (v *view) applyVersion(c recipes.Change) {
 	name, which, ok := filekeys.SplitFiles(c.Key)
 	if !ok {
 		return
@@ -72,25 +79,29 @@ func (v *view) applyFiles(_ string, c recipes.Change) {
 	r.Record, _ = filekeys.ReadRecord(c.Value)
 	both := v.names[name]
 	if which == "now" {
-		both.now = r
+		both.current = r
 	} else {
-		both.next = r
+		both.pending = r
 	}
 	v.names[name] = both
-	if both.now.revision == 0 && both.next.revision == 0 {
+	if both.current.revision == 0 && both.pending.revision == 0 {
 		delete(v.names, name)
 	}
 }
 
-func (v *view) applyHas(self string, c recipes.Change) {
+func (rep *Replicator) applyInventory(c recipes.Change) {
 	node, name, ok := filekeys.SplitInventoryKey(c.Key)
 	if !ok {
 		return
 	}
-	if node == self {
-		v.own[c.Key] = string(c.Value)
+	if !c.Gone {
+		delete(rep.nonStoring, node)
+	}
+	v := &rep.view
+	if node == rep.cfg.ID() {
+		v.ownValues[c.Key] = string(c.Value)
 		if c.Gone {
-			delete(v.own, c.Key)
+			delete(v.ownValues, c.Key)
 		}
 	}
 	if name == "" {
@@ -100,21 +111,21 @@ func (v *view) applyHas(self string, c recipes.Change) {
 		return
 	}
 	if h, ok := filekeys.ReadInventory(c.Value); ok {
-		if v.has[name] == nil {
-			v.has[name] = map[string]hasRecord{}
+		if v.inventories[name] == nil {
+			v.inventories[name] = map[string]inventoryRecord{}
 		}
-		v.has[name][node] = hasRecord{h, c.Revision}
+		v.inventories[name][node] = inventoryRecord{h, c.Revision}
 		return
 	}
-	delete(v.has[name], node)
-	if len(v.has[name]) == 0 {
-		delete(v.has, name)
+	delete(v.inventories[name], node)
+	if len(v.inventories[name]) == 0 {
+		delete(v.inventories, name)
 	}
 }
 
 // hasSource reports whether another machine has the complete version, and serves it.
 func (v *view) hasSource(self string, ver version) bool {
-	for node, h := range v.has[ver.name] {
+	for node, h := range v.inventories[ver.name] {
 		if node != self && h.HasVersion(ver.sum) && v.machines[node].RPC != "" {
 			return true
 		}
@@ -133,7 +144,7 @@ func (rep *Replicator) sources(ver version, try int) store.Sources {
 		defer rep.mu.Unlock()
 		source := rep.view.hasSource(rep.cfg.ID(), ver)
 		for node, m := range rep.view.machines {
-			h := rep.view.has[ver.name][node]
+			h := rep.view.inventories[ver.name][node]
 			if rep.app != "" {
 				m.RPC = addrs[node]
 			}
