@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -121,47 +122,65 @@ func (c *call) keepWarm(ctx context.Context, warm func(context.Context) error) {
 // exit code of the last of these processes. If that process left leases behind, it kills all
 // remaining descendants, waits for their exit, and returns the leases too.
 func (c *call) awaitProgram(cmd int, g *node.Guard) (code int, leases *node.Legacy) {
-	var takeErr error // why Take failed; reported if no descendant is left to take over
-	for program := cmd; ; {
+	last := programExit{mayContinue: true, successor: cmd}
+	for last.mayContinue {
+		program, exitCode, ok := c.reapProgram(last.successor, g)
+		if !ok {
+			break
+		}
+		last = c.inspectExit(g, exitCode, program == cmd)
+	}
+	if last.err != nil {
+		c.reportNotFreed(last.err)
+		return last.code, nil
+	}
+	if last.leases != nil {
+		killDescendants()
+	}
+	return last.code, last.leases
+}
+
+// A programExit is what a process of the program has left behind.
+type programExit struct {
+	code        int
+	leases      *node.Legacy // nil if it held none
+	err         error        // why its leases could not be taken
+	mayContinue bool         // a descendant may have replaced it; err then counts only if no child is left
+	successor   int          // that descendant, or unknownPID
+}
+
+// reapProgram reaps children until the process program has exited, and returns false if no child is left. It tries to
+// identify an unknownPID first, and returns the result.
+func (c *call) reapProgram(program int, g *node.Guard) (identified, code int, ok bool) {
+	for {
 		pid, status, err := reap(0)
-		if err != nil { // no child is left
-			if takeErr != nil {
-				c.reportNotFreed(takeErr)
-			}
-			return code, nil
+		if err != nil {
+			return program, 0, false
 		}
 		if program == unknownPID {
 			program = c.findSuccessor(g)
 		}
-		if program != unknownPID && pid != program {
-			continue // an orphan has exited; its exit code is not the program's
-		}
-		code = statusCode(status)
-		killed := code > 128 // a killed program has not handed over to a successor
-		failed := killed || (program == cmd && code != 0)
-		leases, background, err := awaitOrphanedLeases(g)
-		if killed && isDirInUse(err) && unlocksSoon(g) {
-			leases, _, err = awaitOrphanedLeases(g)
-		}
-		switch {
-		case isDirInUse(err):
-			// Remember the PID now: the successor unlocks the directory some time before it exits.
-			program, takeErr = c.findSuccessor(g), err
-		case errors.Is(err, fs.ErrNotExist) && !failed: // perhaps it went into the background, and has not started its node yet
-			program, takeErr = unknownPID, err
-			if code == 0 {
-				code = background
-			}
-		case err != nil:
-			c.reportNotFreed(err)
-			return code, nil
-		case leases == nil:
-			return code, nil
-		default:
-			killDescendants()
-			return code, leases
+		if program == unknownPID || pid == program { // the exit code of an orphan is not the program's
+			return program, statusCode(status), true
 		}
 	}
+}
+
+// inspectExit takes the leases of a process that has exited with code, or finds out that it may have a successor.
+func (c *call) inspectExit(g *node.Guard, code int, isCmd bool) programExit {
+	killed := code > 128 // a killed program has not handed over to a successor
+	failed := killed || (isCmd && code != 0)
+	leases, backgroundCode, err := awaitOrphanedLeases(g)
+	if killed && isDirInUse(err) && unlocksSoon(g) {
+		leases, _, err = awaitOrphanedLeases(g)
+	}
+	switch {
+	case isDirInUse(err): // remember the PID now: the successor unlocks the directory some time before it exits
+		return programExit{code: code, err: err, mayContinue: true, successor: c.findSuccessor(g)}
+	case errors.Is(err, fs.ErrNotExist) && !failed: // perhaps it went into the background, and has not started its node yet
+		return programExit{code: cmp.Or(code, backgroundCode), err: err, mayContinue: true, successor: unknownPID}
+	}
+	return programExit{code: code, leases: leases, err: err}
 }
 
 // reportNotFreed tells the user why the program's locks are not freed early.
