@@ -383,7 +383,7 @@ func TestSuggestionsAreNotDestructive(t *testing.T) {
 			}
 			found++
 			if _, err := cmdline.Parse(peerLevel(), words(line+" "+c.Name+"x")); err != nil && strings.HasSuffix(err.Error(), " "+c.Name+"?") {
-				t.Errorf("%s: %v; add it to destroying", line, err)
+				t.Errorf("%s: %v; add it to destructiveCommands", line, err)
 			}
 		}
 	}

@@ -109,3 +109,14 @@ func UsageLine(path []Level) string {
 	}
 	return strings.Join(words, " ")
 }
+
+// flagLines returns the visible flags as the help shows them.
+func flagLines(flags []cli.Flag) []string {
+	var lines []string
+	for _, f := range flags {
+		if v, ok := f.(cli.VisibleFlag); ok && v.IsVisible() && len(f.Names()) > 0 && f != cli.HelpFlag {
+			lines = append(lines, strings.TrimRight(f.String(), " "))
+		}
+	}
+	return lines
+}
