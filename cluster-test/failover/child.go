@@ -178,7 +178,7 @@ func (m *member) writes(key string, serial bool) *writer.Writer {
 	value := strings.Repeat("v", 100)
 	c := writer.Config{Every: 5 * time.Millisecond}
 	if serial {
-		c = writer.Config{Every: 100 * time.Microsecond, Most: 1}
+		c = writer.Config{Every: 100 * time.Microsecond, MaxInFlight: 1}
 	}
 	c.Put = func(ctx context.Context, _ int) error {
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)

@@ -44,7 +44,8 @@ func Main() {
 func write(socket, prefix string, budget time.Duration) {
 	var c *recipes.Client
 	out := json.NewEncoder(os.Stdout)
-	w := writer.Start(writer.Config{Every: 5 * time.Millisecond, Most: 1, Tell: func(w writer.Write) { out.Encode(w) }, Put: func(_ context.Context, n int) error {
+	report := func(w writer.Write) { out.Encode(w) }
+	w := writer.Start(writer.Config{Every: 5 * time.Millisecond, MaxInFlight: 1, OnWrite: report, Put: func(_ context.Context, n int) error {
 		for until := time.Now().Add(budget); ; time.Sleep(10 * time.Millisecond) {
 			if err := put(&c, socket, fmt.Sprint(prefix, n), until); err == nil || time.Now().After(until) {
 				return err

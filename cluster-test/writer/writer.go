@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// A Write is one that has ended. Times are nanoseconds since 1970, so that those of several
+// A Write records one finished write. Times are nanoseconds since 1970, so that those of several
 // processes of a machine can be compared.
 type Write struct {
 	N            int // counts from 1, in the order in which they began
@@ -20,15 +20,16 @@ type Write struct {
 
 // Config says what is written, and how often.
 type Config struct {
-	Put   func(ctx context.Context, n int) error // makes the write with that number
-	Every time.Duration                          // a write begins this often, whatever became of those before
-	Most  int                                    // unless so many are under way; 0 = no limit
-	Tell  func(Write)                            // if not nil, it is called with each note, one at a time
+	Put         func(ctx context.Context, n int) error // performs write number n
+	Every       time.Duration                          // the interval at which writes start, whether or not earlier ones have finished
+	MaxInFlight int                                    // no write starts while this many are in flight; 0 means no limit
+	OnWrite     func(Write)                            // if not nil, it is called for each finished write, one at a time
 }
 
 // A Writer writes until it is stopped.
 type Writer struct {
-	rest, cancel context.CancelFunc // no write begins any more; those under way end
+	stopStarting context.CancelFunc // no further write starts
+	cancel       context.CancelFunc // also cancels the writes in flight
 	work         sync.WaitGroup
 
 	mu  sync.Mutex
@@ -39,26 +40,26 @@ type Writer struct {
 func Start(c Config) *Writer {
 	w := &Writer{}
 	ctx, cancel := context.WithCancel(context.Background())
-	more, rest := context.WithCancel(ctx)
-	w.rest, w.cancel = rest, cancel
-	places := make(chan struct{}, cmp.Or(c.Most, 1<<30))
+	starting, stopStarting := context.WithCancel(ctx)
+	w.stopStarting, w.cancel = stopStarting, cancel
+	inFlight := make(chan struct{}, cmp.Or(c.MaxInFlight, 1<<30))
 	w.work.Go(func() {
 		t := time.NewTicker(c.Every)
 		defer t.Stop()
 		for n := 1; ; n++ {
 			select {
 			case <-t.C:
-			case <-more.Done():
+			case <-starting.Done():
 				return
 			}
 			select {
-			case places <- struct{}{}:
-			case <-more.Done():
+			case inFlight <- struct{}{}:
+			case <-starting.Done():
 				return
 			}
 			w.work.Go(func() {
 				w.write(ctx, c, n)
-				<-places
+				<-inFlight
 			})
 		}
 	})
@@ -66,52 +67,52 @@ func Start(c Config) *Writer {
 }
 
 func (w *Writer) write(ctx context.Context, c Config, n int) {
-	note := Write{N: n, Begun: time.Now().UnixNano()}
+	record := Write{N: n, Begun: time.Now().UnixNano()}
 	err := c.Put(ctx, n)
-	note.Ended = time.Now().UnixNano()
+	record.Ended = time.Now().UnixNano()
 	if err != nil {
 		if ctx.Err() != nil {
 			return
 		}
-		note.Error = err.Error()
+		record.Error = err.Error()
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.log = append(w.log, note)
-	if c.Tell != nil {
-		c.Tell(note)
+	w.log = append(w.log, record)
+	if c.OnWrite != nil {
+		c.OnWrite(record)
 	}
 }
 
-// Log returns the writes that have ended so far.
+// Log returns the writes that have finished so far.
 func (w *Writer) Log() Log {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Clone(w.log)
 }
 
-// Stop begins no more writes, and gives those under way that long. A write that it ends is not
-// noted. Stop may be called again.
+// Stop starts no further write, and cancels those in flight after grace. A cancelled write is not
+// recorded. Stop may be called again.
 func (w *Writer) Stop(grace time.Duration) Log {
-	w.rest()
-	late := time.AfterFunc(grace, w.cancel)
+	w.stopStarting()
+	timeout := time.AfterFunc(grace, w.cancel)
 	w.work.Wait()
-	late.Stop()
+	timeout.Stop()
 	w.cancel()
 	return w.Log()
 }
 
-// A Log is the notes of one writer.
+// A Log has the finished writes of one writer.
 type Log []Write
 
-// Acked returns the writes that were acknowledged, in the order of their ends.
+// Acked returns the writes that were acknowledged, in the order of their acknowledgement.
 func (l Log) Acked() Log {
 	acked := slices.DeleteFunc(slices.Clone(l), func(w Write) bool { return w.Error != "" })
 	slices.SortFunc(acked, func(a, b Write) int { return cmp.Compare(a.Ended, b.Ended) })
 	return acked
 }
 
-// First is the time from at until the acknowledgement of the first write that began after at.
+// First returns the time from at until the acknowledgement of the first write that began after at.
 func (l Log) First(at time.Time) (_ time.Duration, ok bool) {
 	for _, w := range l.Acked() {
 		if w.Begun > at.UnixNano() {
@@ -121,7 +122,7 @@ func (l Log) First(at time.Time) (_ time.Duration, ok bool) {
 	return 0, false
 }
 
-// Slowest is the longest time that one write took, of the time since from.
+// Slowest returns the longest duration of a write. Time before from does not count.
 func (l Log) Slowest(from time.Time) (longest time.Duration) {
 	for _, w := range l {
 		longest = max(longest, time.Duration(w.Ended-max(w.Begun, from.UnixNano())))

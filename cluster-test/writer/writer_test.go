@@ -13,8 +13,8 @@ import (
 func TestOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const ms = time.Millisecond
-		began, told := time.Now(), 0
-		w := Start(Config{Every: 10 * ms, Tell: func(Write) { told++ }, Put: func(context.Context, int) error {
+		began, reported := time.Now(), 0
+		w := Start(Config{Every: 10 * ms, OnWrite: func(Write) { reported++ }, Put: func(context.Context, int) error {
 			if at := time.Since(began); at > 100*ms && at < 300*ms {
 				time.Sleep(time.Second)
 				return errors.New("no leader")
@@ -24,8 +24,8 @@ func TestOutage(t *testing.T) {
 		}})
 		time.Sleep(505 * ms)
 		log := w.Stop(time.Minute)
-		if len(log) != 50 || told != 50 || len(log.Acked()) != 31 {
-			t.Errorf("%d writes, %d told, %d acknowledged", len(log), told, len(log.Acked()))
+		if len(log) != 50 || reported != 50 || len(log.Acked()) != 31 {
+			t.Errorf("%d writes, %d reported, %d acknowledged", len(log), reported, len(log.Acked()))
 		}
 		if first, ok := log.First(began.Add(105 * ms)); !ok || first != 196*ms {
 			t.Errorf("the first write after the loss ended after %v", first)
@@ -42,18 +42,18 @@ func TestOutage(t *testing.T) {
 	})
 }
 
-// No more than Most are under way, and those that Stop ends are no failures.
+// No more than MaxInFlight are in flight, and those that Stop cancels are no failures.
 func TestStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begun := make(chan int, 1000)
-		w := Start(Config{Every: time.Millisecond, Most: 3, Put: func(ctx context.Context, n int) error {
+		w := Start(Config{Every: time.Millisecond, MaxInFlight: 3, Put: func(ctx context.Context, n int) error {
 			begun <- n
 			<-ctx.Done()
 			return ctx.Err()
 		}})
 		time.Sleep(100 * time.Millisecond)
 		if log := w.Stop(time.Second); len(begun) != 3 || len(log) != 0 {
-			t.Errorf("%d began, and noted are %v", len(begun), log)
+			t.Errorf("%d began, and recorded are %v", len(begun), log)
 		}
 	})
 }
