@@ -62,7 +62,7 @@ func Play(w *kernel.World, p plan.Plan, dir string, _ bool) plan.Result {
 	}
 	k := deck[b.rand.IntN(len(deck))]
 	b.variant = b.rand.IntN(1e6)
-	b.note("%s: %s", k.Name, k.Does)
+	b.note("%s: %s", k.Name, k.Description)
 	k.run(b)
 	b.do(b.check)
 	for _, m := range b.machines {
@@ -131,9 +131,9 @@ func (m *machine) join(from, to int) string {
 	return m.Config["join"]
 }
 
-// sleep waits for a random time, up to most.
-func (b *boot) sleep(most time.Duration) {
-	time.Sleep(time.Duration(b.rand.Int64N(int64(most))))
+// sleep waits for a random time, up to limit.
+func (b *boot) sleep(limit time.Duration) {
+	time.Sleep(time.Duration(b.rand.Int64N(int64(limit))))
 }
 
 // start switches machines on in any order, with up to pause between two.
@@ -165,10 +165,10 @@ func (b *boot) heal() {
 func (b *boot) form() {
 	b.do(func() error {
 		b.note("nothing is in the way any more")
-		for whole := time.Now(); ; time.Sleep(glance) {
+		for began := time.Now(); ; time.Sleep(glance) {
 			b.look()
 			broken, open := Judge(b.seen)
-			switch took := time.Since(whole); {
+			switch took := time.Since(began); {
 			case len(open) == 0 || len(broken) > 0:
 				b.note("all is as it must be")
 				b.formed = took

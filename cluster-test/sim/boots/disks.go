@@ -19,12 +19,12 @@ func wiped(b *boot) {
 		b.start(500*time.Millisecond, all...)
 	case 1:
 		b.start(100*time.Millisecond, all...)
-		b.amid(all)
+		b.awaitFormationStep(all)
 		victim.off()
 		victim.wipe()
 		b.sleep(time.Second)
 		victim.on()
-		victim.want, b.seen.Least = either, 2
+		victim.want, b.seen.Least = servesOrWaits, 2
 	case 2:
 		b.start(100*time.Millisecond, all...)
 		b.form()
@@ -104,7 +104,7 @@ func majorityWiped(b *boot) {
 			m.want = Want{Else: []string{"no-quorum"}}
 			continue
 		}
-		m.want = Want{Else: either.Else, Do: "start the missing ones"}
+		m.want = Want{Else: servesOrWaits.Else, Do: "start the missing ones"}
 		m.on()
 	}
 	b.form()

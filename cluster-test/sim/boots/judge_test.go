@@ -80,5 +80,5 @@ func TestJudge(t *testing.T) {
 
 // late adds a node that came too late for the cluster.
 func (s *Seen) late(is node.Status) {
-	s.Nodes = append(s.Nodes, Node{Name: "d", List: "abc", Want: either, Exit: running, Status: is})
+	s.Nodes = append(s.Nodes, Node{Name: "d", List: "abc", Want: servesOrWaits, Exit: running, Status: is})
 }

@@ -11,13 +11,13 @@ import (
 
 // A Kind is one thing that can happen around a first boot.
 type Kind struct {
-	Name  string
-	Does  string // for people
-	share int    // of random plans
-	run   func(*boot)
+	Name        string
+	Description string // for the log
+	share       int    // its weight among the random plans
+	run         func(*boot)
 }
 
-// Kinds are all there are.
+// Kinds lists all kinds of first boots.
 var Kinds = []Kind{
 	{"together", "all are switched on at once", 1, together},
 	{"staggered", "one after the other, within seconds", 2, staggered},
@@ -38,21 +38,24 @@ var Kinds = []Kind{
 	{"certificates", "one has certificates that do not do, or none", 2, certificates},
 }
 
-// either: a node that comes late is let in, or says what it waits for.
-var either = Want{Serves: true, Else: []string{"applies", "copy-taken", "place-taken", "copying", "leader-missing", "leader-silent", "members-silent"}}
+// servesOrWaits is expected of a node that comes late: it is admitted, or its status says what it waits for.
+var servesOrWaits = Want{Serves: true, Else: []string{"applies", "copy-taken", "place-taken", "copying", "leader-missing", "leader-silent", "members-silent"}}
 
 func together(b *boot) {
-	b.start(1, b.fleet(3+2*(b.variant%2))...)
+	b.start(1, b.fleet(b.threeOrFive())...)
 	b.form()
 }
 
 func staggered(b *boot) {
-	b.start(3*time.Second, b.fleet(3+2*(b.variant%2))...)
+	b.start(3*time.Second, b.fleet(b.threeOrFive())...)
 	b.form()
 }
 
-// A split is one of two sides, as bits, and how many machines both have.
-type split struct{ nodes, side int }
+// A split divides machines into two sides.
+type split struct {
+	nodes int // the number of machines
+	side  int // bit i says on which side machine i is
+}
 
 // splits are all ways to partition three and five machines.
 var splits = func() (all []split) {
@@ -68,25 +71,25 @@ func (s split) cut(from, to int) bool { return s.side>>from&1 != s.side>>to&1 }
 
 func partition(b *boot) {
 	s := splits[b.variant%len(splits)]
-	b.under(s.cut, b.fleet(s.nodes)...)
+	b.formDuringCut(s.cut, b.fleet(s.nodes)...)
 }
 
 func oneWay(b *boot) {
-	n := 3 + 2*(b.variant%2)
+	n := b.threeOrFive()
 	all, links := b.fleet(n), b.rand.Uint64()|1<<(1+b.rand.IntN(n-1)) // at least one
-	b.under(func(from, to int) bool { return links>>(from*n+to)&1 != 0 }, all...)
+	b.formDuringCut(func(from, to int) bool { return links>>(from*n+to)&1 != 0 }, all...)
 }
 
-// under switches machines on while links are cut, or cuts them soon after, and
-// heals them seconds later.
-func (b *boot) under(cut func(from, to int) bool, all ...*machine) {
+// formDuringCut switches machines on while links are cut, or cuts the links during the formation. It restores them
+// seconds later, and waits for the cluster.
+func (b *boot) formDuringCut(cut func(from, to int) bool, all ...*machine) {
 	if b.rand.IntN(2) == 0 {
 		b.cut(cut)
 		b.start(500*time.Millisecond, all...)
 		b.sleep(6 * time.Second)
 	} else {
 		b.start(100*time.Millisecond, all...)
-		b.amid(all)
+		b.awaitFormationStep(all)
 		b.cut(cut)
 		b.sleep(6 * time.Second)
 	}
@@ -94,22 +97,30 @@ func (b *boot) under(cut func(from, to int) bool, all ...*machine) {
 	b.form()
 }
 
-// amid waits for any moment of the forming: some time, or until the state file of one of these
-// machines shows a given step.
-func (b *boot) amid(all []*machine) {
-	stage, m := b.rand.IntN(4), all[b.rand.IntN(len(all))]
+// awaitFormationStep waits until a random one of these machines has stored a random step of the formation, and then a
+// moment longer. One time in four, it only waits for a random time.
+func (b *boot) awaitFormationStep(all []*machine) {
+	step, m := b.rand.IntN(4), all[b.rand.IntN(len(all))]
 	b.until(5*time.Second, func() bool {
 		s := m.state()
-		return []bool{true, s.Pledge != nil, s.Started, s.Member}[stage]
+		isReached := []bool{true, s.Pledge != nil, s.Started, s.Member}
+		return isReached[step]
 	})
-	b.sleep([]time.Duration{1500 * time.Millisecond, 50 * time.Millisecond}[min(stage, 1)])
+	if step == 0 {
+		b.sleep(1500 * time.Millisecond)
+	} else {
+		b.sleep(50 * time.Millisecond)
+	}
 }
 
+// threeOrFive returns the size of the cluster in this variant of a kind.
+func (b *boot) threeOrFive() int { return 3 + 2*(b.variant%2) }
+
 func spares(b *boot) {
-	voters := 3 + 2*(b.variant%2)
+	voters := b.threeOrFive()
 	all := b.add(voters+2, voters, voters+2)
 	for _, m := range all {
-		m.want = either
+		m.want = servesOrWaits
 	}
 	b.start(time.Second, all...)
 	b.form()
@@ -118,13 +129,13 @@ func spares(b *boot) {
 func strangers(b *boot) {
 	all := b.add(6, 3, 3)
 	for _, m := range all {
-		m.want = either
+		m.want = servesOrWaits
 	}
-	b.under(b.half().cut, all...)
+	b.formDuringCut(b.randomHalves().cut, all...)
 }
 
-// half is any split of six into three and three.
-func (b *boot) half() split {
+// randomHalves returns a random split of six machines into three and three.
+func (b *boot) randomHalves() split {
 	for {
 		if side := b.rand.IntN(1 << 6); bits.OnesCount(uint(side)) == 3 {
 			return split{6, side}
@@ -132,24 +143,24 @@ func (b *boot) half() split {
 	}
 }
 
-// halves: a cluster of six forms with four at least, so neither half can form one. If only three are to
-// vote, all four founders vote until the leader has removed one.
+// halves partitions six listed machines evenly. A cluster needs four founders, so neither half can form one. If only
+// three are to vote, all four founders vote until the leader has removed one.
 func halves(b *boot) {
 	const founders = 4
 	voters := 3 + b.variant%4
 	all := b.add(6, voters, 6)
 	b.seen.Spare = max(0, founders-voters)
 	for _, m := range all {
-		m.want = either
+		m.want = servesOrWaits
 	}
-	b.under(b.half().cut, all...)
+	b.formDuringCut(b.randomHalves().cut, all...)
 }
 
 func killed(b *boot) {
-	all := b.fleet(3 + 2*(b.variant%2))
+	all := b.fleet(b.threeOrFive())
 	b.start(100*time.Millisecond, all...)
 	for range 1 + b.rand.IntN(3) {
-		b.amid(all)
+		b.awaitFormationStep(all)
 		victims := 1 + b.rand.IntN(len(all))
 		b.rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 		for _, m := range all[:victims] {

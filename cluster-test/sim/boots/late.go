@@ -15,7 +15,7 @@ func late(b *boot) {
 	victim := all[b.rand.IntN(3)]
 	b.seen.Spare = 1
 	for _, m := range b.add(2, 3, 3) {
-		m.want = either
+		m.want = servesOrWaits
 		m.on()
 		b.sleep(3 * time.Second)
 	}
@@ -30,7 +30,7 @@ func late(b *boot) {
 	case 2:
 		victim.off()
 		victim.wipe()
-		victim.want = either // another one may have its vote
+		victim.want = servesOrWaits // another one may have its vote
 	}
 	if b.variant%3 != 1 {
 		victim.on()

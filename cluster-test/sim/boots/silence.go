@@ -19,7 +19,7 @@ import (
 func silence(b *boot) {
 	all := b.add(5, 3, 5)
 	for _, m := range all {
-		m.want = either
+		m.want = servesOrWaits
 	}
 	b.start(100*time.Millisecond, all...)
 	if alone, left := b.agreeing(all); alone != nil {
@@ -79,8 +79,8 @@ func (b *boot) mute(m *machine, all ...*machine) {
 }
 
 // until polls until the condition holds, or the time is over.
-func (b *boot) until(most time.Duration, is func() bool) {
-	for end := time.Now().Add(most); b.err == nil && time.Now().Before(end) && !is(); {
+func (b *boot) until(limit time.Duration, is func() bool) {
+	for end := time.Now().Add(limit); b.err == nil && time.Now().Before(end) && !is(); {
 		time.Sleep(time.Millisecond)
 	}
 }
