@@ -58,7 +58,7 @@ type box struct {
 	damaged, flipped bool // the files of its member
 	copiedFlip       bool // its member got a copy from a leader with a flipped bit
 	cutAfter         int  // changes of its disk until the power goes; 0 = never
-	cutAfterCopy     int  // the same, from when a copy replaces its database
+	cutAfterCopy     int  // the same, from when a raft snapshot replaces its database
 
 	changes   int           // of its disk, ever
 	leastFree int64         // bytes on its disk at any change
@@ -192,7 +192,7 @@ func (b *box) start() {
 		if b.exit != nil { // as systemd's RestartSteps= does
 			pause = 8 * time.Second
 		}
-		b.exit, b.s.whole = exit, false
+		b.exit, b.s.healthy = exit, false
 		time.Sleep(pause)
 		if b.life == life && b.On() {
 			b.start()

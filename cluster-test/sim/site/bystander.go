@@ -13,11 +13,11 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// standBy has another voter take a lock with a long TTL, right before a fault hits one machine of a whole site.
+// standBy has another voter take a lock with a long TTL, right before a fault hits one machine of a healthy site.
 // It reports whether there is such a voter.
 func (in *incident) standBy() bool {
 	voters := slices.DeleteFunc(in.others(in.victim), func(b *box) bool { return !b.answers() || !b.votes() })
-	sound := in.whole && !in.hasFlip()
+	sound := in.healthy && !in.hasFlip()
 	if !sound || len(voters) < 2 {
 		return false
 	}

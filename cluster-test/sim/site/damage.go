@@ -27,7 +27,7 @@ type harm struct {
 // damage switches the machine off, changes its disk, and switches it on again.
 func (in *incident) damage(h harm, change func()) {
 	b, began := in.victim, history.Now()
-	mayVote := b.votes() || !in.whole
+	mayVote := b.votes() || !in.healthy
 	in.begin(judge.Corruption, itsVictim, ": %s", h.what)
 	if h.heals && (!h.ofMember || b.mayHeal()) {
 		in.rec.Note(history.Op{Kind: judge.HealingExpected, Name: b.Name, Call: began})
@@ -67,7 +67,7 @@ func loseDisk(in *incident) {
 
 func (b *box) wipe() {
 	b.PowerCut()
-	b.putBack(image{})
+	b.replaceDisk(image{})
 	b.emptyAt = history.Now()
 }
 

@@ -20,7 +20,7 @@ type incident struct {
 	rand   *rand.Rand    // from N; nil for the following of advice
 	victim *box          // its victim
 	cause  string        // empty until it has begun
-	fault  history.Op    // lasts until the site is whole
+	fault  history.Op    // lasts until the site is healthy
 	ahead  time.Duration // how far the victim's clock is set forward
 	over   func()
 }
@@ -48,8 +48,8 @@ func (s *site) inflictAll() {
 	}
 }
 
-// reserve waits for a while until the site is whole, and nobody else has reserved it. So no chain of steps
-// destroys all data, and people finish one procedure before the next. For damage amid a recovery, see secondFault.
+// reserve waits for a while until the site is healthy, and nobody else has reserved it. So no chain of steps
+// destroys all data, and people finish one procedure before the next. For damage during a recovery, see secondFault.
 func (s *site) reserve() bool {
 	for end := s.Now() + 20*time.Second; s.Now() < end; time.Sleep(100 * time.Millisecond) {
 		risky := slices.ContainsFunc(s.unsettled, func(in *incident) bool { return in.cause == judge.Corruption || in.cause == judge.Operator })
@@ -105,7 +105,7 @@ func (in *incident) begin(cause string, harms int, format string, args ...any) {
 		in.fault = s.rec.Call(history.Op{Kind: judge.Fault, Item: in.Kind, Name: b.Name, Error: served, Items: harmed, Live: leads || harmed != nil, Result: history.OK})
 	}
 	o := s.rec.Call(history.Op{Kind: judge.Cause, Item: cause, Error: in.Kind, Name: b.Name, Items: append(harmed, b.Name), Live: leads, N: int64(in.ahead)})
-	in.cause, s.whole, s.inEffect, s.unsettled = cause, false, append(s.inEffect, in), append(s.unsettled, in)
+	in.cause, s.healthy, s.inEffect, s.unsettled = cause, false, append(s.inEffect, in), append(s.unsettled, in)
 	in.over = func() {
 		s.say("over: %s on %s", in.Kind, b.Name)
 		s.rec.Return(o)

@@ -426,7 +426,7 @@ func takeOverOldData(in *incident) {
 		in.giveUp(errors.New("writes that were given up have stopped the survivor"))
 	}
 	if len(stopped) == 1 && in.rand.IntN(2) == 0 {
-		chosen, loss := stopped[0], in.doubt(common)
+		chosen, loss := stopped[0], in.beginPossibleLoss(common)
 		in.until("overrule on "+chosen.Name, func() error {
 			if chosen.answers() && !chosen.hasYielded() { // an earlier try has taken over
 				return nil

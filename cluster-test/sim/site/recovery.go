@@ -48,7 +48,7 @@ func secondFault(in *incident) {
 	case "cut file":
 		second.cutDatabase(func() {})
 	case "set back":
-		second.setBackTo(old)
+		second.rollBackTo(old)
 	case "power cut":
 		down((*box).PowerCut)(second)
 	case "power cut of all":

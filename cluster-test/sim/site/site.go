@@ -41,7 +41,7 @@ var shapes = []shape{
 
 // The options of a plan.
 const (
-	cold          = "cold"           // the faults begin amid the first boot
+	cold          = "cold"           // the faults begin during the first boot
 	copies        = "copies"         // raft keeps so little of its log that a member catches up by a copy of the database
 	apps          = "apps"           // the nodes have an application
 	smallDatabase = "small-database" // it is soon full
@@ -68,16 +68,16 @@ type site struct {
 	stuck    chan struct{} // closed when the run cannot go on
 
 	inEffect   []*incident
-	unsettled  []*incident // that began since the site was last whole
+	unsettled  []*incident // that began since the site was last healthy
 	lastChange time.Duration
-	whole      bool
-	formed     bool             // it has been whole once
+	healthy    bool             // it has recovered from all faults: see lacks
+	formed     bool             // it has been healthy once
 	reserved   bool             // data is at risk, or a person is at work: see reserve
 	operator   chan struct{}    // full during a planned operation
 	maintained *operator.Site   // nil before the first one
 	stored     bool             // large values; once is enough, for it takes long
 	hurt       *box             // the last one whose files were damaged
-	forks      []int64          // the revisions from which machines may have gone on apart, since the site was last whole
+	forks      []int64          // the revisions from which machines may have gone on apart, since the site was last healthy
 	served     map[uint64]int64 // when each cluster was last seen with a leader, by etcd's ID
 }
 
@@ -215,15 +215,15 @@ func (s *site) boot() {
 	}
 }
 
-// watch records when the site has become whole again.
+// watch records when the site has become healthy again.
 func (s *site) watch() {
 	for ; ; time.Sleep(time.Second) {
-		if s.whole || len(s.inEffect) > 0 || (s.shape.name == "pair" && len(s.boxes()) < 2) || s.Now()-s.lastChange < 2*lookEvery || s.lacks() != nil {
+		if s.healthy || len(s.inEffect) > 0 || (s.shape.name == "pair" && len(s.boxes()) < 2) || s.Now()-s.lastChange < 2*lookEvery || s.lacks() != nil {
 			continue
 		}
-		calm := history.Op{Kind: judge.Recovered}
+		recovered := history.Op{Kind: judge.Recovered}
 		for _, b := range s.boxes() {
-			calm.Items, b.damaged = append(calm.Items, judge.MemberOf(b.Name, b.status.Etcd.MemberID)), b.damaged && b.flipped
+			recovered.Items, b.damaged = append(recovered.Items, judge.MemberOf(b.Name, b.status.Etcd.MemberID)), b.damaged && b.flipped
 			if !b.damaged {
 				b.damagedDirs = nil
 			}
@@ -232,15 +232,15 @@ func (s *site) watch() {
 			in.settled()
 		}
 		s.say("the site is whole")
-		s.rec.Note(calm)
-		s.whole = true
+		s.rec.Note(recovered)
+		s.healthy = true
 		s.formed = true
 		s.unsettled = nil
 		s.forks = nil
 	}
 }
 
-// lacks says what the site needs to be whole: one cluster with the right members, all of them up to date, and
+// lacks says what the site needs to be healthy: one cluster with the right members, all of them up to date, and
 // all other machines served.
 func (s *site) lacks() error {
 	boxes := s.boxes()
@@ -285,7 +285,7 @@ func (s *site) lacks() error {
 
 // unwell is like lacks, but also demands that all calls have worked since that time, and no problem is left.
 func (s *site) unwell(since time.Duration) error {
-	if err := s.lacks(); err != nil || !s.whole {
+	if err := s.lacks(); err != nil || !s.healthy {
 		return errors.Join(errors.New("the site is not whole"), err)
 	}
 	for _, b := range s.boxes() {

@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// doubt begins a loss that nobody may notice: the site may go on from that revision.
-func (in *incident) doubt(revision int64) history.Op {
+// beginPossibleLoss tells the checkers that the site may continue from that revision, and lose later writes unnoticed.
+func (in *incident) beginPossibleLoss(revision int64) history.Op {
 	in.say("nobody can vouch for the data after revision %d", revision)
 	in.forks = append(in.forks, revision)
 	return in.rec.Call(history.Op{Kind: judge.Loss, Item: in.Kind, N: revision, Live: true})
@@ -25,16 +25,16 @@ func (in *incident) unseen(revision int64, comeBack func()) {
 	comeBack()
 	switch {
 	case len(in.boxes()) == 1:
-		in.rec.Return(in.doubt(revision))
+		in.rec.Return(in.beginPossibleLoss(revision))
 	case in.voters() == 2, in.voters() > 2 && !in.disturbed(): // each other voter has all that it has acknowledged
 	case in.awaitOneSide():
 		in.lostSince(since, revision)
 	}
 }
 
-// lostSince is like doubt, for a loss that ends now.
+// lostSince is like beginPossibleLoss, for a loss that ends now.
 func (in *incident) lostSince(since, revision int64) {
-	loss := in.doubt(revision)
+	loss := in.beginPossibleLoss(revision)
 	loss.Call = since
 	in.rec.Return(loss)
 }
