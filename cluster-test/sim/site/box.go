@@ -58,7 +58,7 @@ type box struct {
 	damaged, flipped bool // the files of its member
 	copiedFlip       bool // its member got a copy from a leader with a flipped bit
 	cutAfter         int  // changes of its disk until the power goes; 0 = never
-	cutAfterCopy     int  // the same, from when a raft snapshot replaces its database
+	cutAfterSnapshot int  // the same, from when a raft snapshot replaces its database
 
 	changes   int           // of its disk, ever
 	leastFree int64         // bytes on its disk at any change
@@ -127,7 +127,7 @@ func (b *box) beforeChange(what, path string) {
 		b.copiedAt = b.s.Now()
 		b.s.say("%s installs a raft snapshot", b.Name)
 		b.s.rec.Note(history.Op{Kind: judge.RaftSnapshotInstalled, Name: b.Name})
-		b.cutAfter = max(b.cutAfter, b.cutAfterCopy)
+		b.cutAfter = max(b.cutAfter, b.cutAfterSnapshot)
 	}
 	if strings.Contains(path, "/etcd"+b.cfg.DataDir+"/kept-") {
 		b.setAside = append(b.setAside, history.Now())

@@ -62,7 +62,7 @@ func loseDisk(in *incident) {
 	}
 	defer in.victim.hold()()
 	in.victim.wipe()
-	in.last()
+	in.awaitEnd()
 }
 
 func (b *box) wipe() {

@@ -104,9 +104,9 @@ func (b *box) take(recipe, name string, ttl time.Duration) error {
 	return err
 }
 
-// contest has the victim's program hold a lock for which another machine waits, right before half of the faults that
-// silence it. The workloads alone seldom have a short lease in that state.
-func (in *incident) contest() {
+// contendForLock has the victim's program hold a lock for which another machine waits, right before half of the
+// faults that make it unreachable. The workloads alone seldom have a short lease in that state.
+func (in *incident) contendForLock() {
 	rivals := slices.DeleteFunc(in.others(in.victim), func(b *box) bool { return !b.answers() })
 	if in.N%2 == 0 || len(rivals) == 0 || !in.victim.answers() {
 		return

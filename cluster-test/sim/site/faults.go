@@ -13,13 +13,13 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// A kind is one sort of fault, or of a person's work.
+// A kind is one sort of fault, or one procedure of an operator.
 type kind struct {
-	name  string
-	share int  // of random plans that have it
-	risky bool // see reserve
-	fits  func(shape) bool
-	do    func(*incident)
+	name   string           // as plans and logs spell it
+	share  int              // a random plan has it with a probability of share/11
+	risky  bool             // it can destroy data, or is a procedure; such steps run one at a time: see reserve
+	fits   func(shape) bool // whether it applies to a site of that shape
+	inject func(*incident)  // returns when the fault has ended
 }
 
 func anyShape(shape) bool     { return true }
@@ -53,8 +53,8 @@ var kinds = []kind{
 	{"pause", 2, false, anyShape, pause},
 	{"power cut", 2, false, anyShape, down((*box).PowerCut)},
 	{"power cut of all", 1, false, several, blackout},
-	{"power cut amid writes", 2, false, anyShape, cutAmidWrites},
-	{"power cut after a copy", 1, false, several, cutAfterCopy},
+	{"power cut amid writes", 2, false, anyShape, cutDuringWrites},
+	{"power cut after a copy", 1, false, several, cutAfterSnapshot},
 	{"no descriptors", 1, false, anyShape, noDescriptors},
 	{"wrong clock", 1, false, anyShape, wrongClock},
 
@@ -107,6 +107,7 @@ func (b *box) links(inwards, outwards bool) func(from, to *kernel.Machine) bool 
 	}
 }
 
+// cut returns a fault that drops the victim's traffic in the given directions.
 func cut(inwards, outwards bool) func(*incident) {
 	return func(in *incident) {
 		harms := itsVictim
@@ -116,10 +117,10 @@ func cut(inwards, outwards bool) func(*incident) {
 		if in.N%2 == 0 && in.victim.leads() && in.standBy() {
 			time.Sleep(judge.BystanderTTL/3 - 50*time.Millisecond) // so the first renewal meets the election
 		}
-		in.contest()
+		in.contendForLock()
 		in.begin(judge.Cut, harms, "")
 		defer in.Impair(kernel.Link{Cut: true}, in.victim.links(inwards, outwards))()
-		in.last()
+		in.awaitEnd()
 	}
 }
 
@@ -130,7 +131,7 @@ func cutLink(in *incident) {
 	a, b, both := in.victim.Machine, pick(in.rand, in.others(in.victim)...).Machine, in.rand.IntN(2) == 0
 	in.begin(judge.Cut, everybody, ", towards %s, both ways: %t", b.Name, both)
 	defer in.Impair(kernel.Link{Cut: true}, func(from, to *kernel.Machine) bool { return (from == a && to == b) || (both && from == b && to == a) })()
-	in.last()
+	in.awaitEnd()
 }
 
 func partition(in *incident) {
@@ -144,7 +145,7 @@ func partition(in *incident) {
 	defer in.Impair(kernel.Link{Cut: true}, func(from, to *kernel.Machine) bool {
 		return slices.Contains(side, from.Name) != slices.Contains(side, to.Name)
 	})()
-	in.last()
+	in.awaitEnd()
 }
 
 func cutPort(port uint16) func(*incident) {
@@ -152,26 +153,28 @@ func cutPort(port uint16) func(*incident) {
 		if in.victim.role() != "served" {
 			in.begin(judge.BadLink, ifLeader, "")
 			defer in.Impair(kernel.Link{Cut: true, Port: port}, in.victim.links(true, true))()
-			in.last()
+			in.awaitEnd()
 		}
 	}
 }
 
+// flap cuts the victim off and reconnects it, again and again.
 func flap(in *incident) {
 	in.begin(judge.BadLink, ifLeader, "")
 	for end := in.Now() + in.For; in.Now() < end; time.Sleep(in.upTo(time.Second)) {
-		heal := in.Impair(kernel.Link{Cut: true}, in.victim.links(true, true))
+		reconnect := in.Impair(kernel.Link{Cut: true}, in.victim.links(true, true))
 		time.Sleep(in.upTo(time.Second))
-		heal()
+		reconnect()
 	}
 }
 
-func badLink(how func(*incident) kernel.Link) func(*incident) {
+// badLink returns a fault that impairs all links of the victim.
+func badLink(impairment func(*incident) kernel.Link) func(*incident) {
 	return func(in *incident) {
-		l := how(in)
+		l := impairment(in)
 		in.begin(judge.BadLink, ifLeader, ": %+v", l)
 		defer in.Impair(l, in.victim.links(true, true))()
-		in.last()
+		in.awaitEnd()
 	}
 }
 
@@ -184,18 +187,19 @@ func newAddress(in *incident) {
 		in.victim.Addr = address(slices.Index(in.all, in.victim) + by)
 	}
 	move(100)
-	in.last()
+	in.awaitEnd()
 	move(0)
 }
 
-func down(end func(*box)) func(*incident) {
+// down returns a fault that stops the victim by calling stop, and keeps it off.
+func down(stop func(*box)) func(*incident) {
 	return func(in *incident) {
 		in.standBy()
-		in.contest()
+		in.contendForLock()
 		in.begin(judge.Down, itsVictim, "")
 		defer in.victim.hold()()
-		end(in.victim)
-		in.last()
+		stop(in.victim)
+		in.awaitEnd()
 	}
 }
 
@@ -225,7 +229,7 @@ func pause(in *incident) {
 	defer rec.Return(rec.Call(history.Op{Kind: judge.Stall}))
 	b.pauses++
 	p.Pause(true)
-	in.last()
+	in.awaitEnd()
 	if b.proc == p {
 		b.pauses--
 		p.Pause(b.pauses > 0)
@@ -238,12 +242,12 @@ func blackout(in *incident) {
 		defer b.hold()()
 		b.PowerCut()
 	}
-	in.last()
+	in.awaitEnd()
 }
 
-// cutAmidWrites cuts the power right before some write, sync or change of a name. Half of the time that
-// falls into a start.
-func cutAmidWrites(in *incident) {
+// cutDuringWrites cuts the power right before some write, sync or rename. Half of the time, that happens during
+// a start.
+func cutDuringWrites(in *incident) {
 	b := in.victim
 	in.begin(judge.Down, itsVictim, "")
 	if in.rand.IntN(2) == 0 {
@@ -251,22 +255,22 @@ func cutAmidWrites(in *incident) {
 		b.start()
 	}
 	b.cutAfter = 1 + in.rand.IntN(pick(in.rand, 20, 150))
-	in.last()
+	in.awaitEnd()
 	b.cutAfter = 0
 	b.start()
 }
 
-// cutAfterCopy keeps a machine off until it has fallen behind. If it then gets a copy of the database, the power
-// goes soon after.
-func cutAfterCopy(in *incident) {
+// cutAfterSnapshot keeps a machine off until it has fallen behind. If it then receives a raft snapshot, the power
+// is cut soon after.
+func cutAfterSnapshot(in *incident) {
 	b := in.victim
 	in.begin(judge.Down, itsVictim, "")
 	on := b.switchOff()
 	time.Sleep(10 * time.Second)
-	b.cutAfterCopy = 1 + in.rand.IntN(40)
+	b.cutAfterSnapshot = 1 + in.rand.IntN(40)
 	on()
 	time.Sleep(5 * time.Second)
-	b.cutAfter, b.cutAfterCopy = 0, 0
+	b.cutAfter, b.cutAfterSnapshot = 0, 0
 	b.start()
 }
 
@@ -274,12 +278,12 @@ func noDescriptors(in *incident) {
 	if !in.victim.NoFiles {
 		in.begin(judge.NoDescriptors, ifLeader, "")
 		in.victim.NoFiles = true
-		in.last()
+		in.awaitEnd()
 		in.victim.NoFiles = false
 	}
 }
 
-// wrongClock befalls one machine at a time, which is what schedules promise to bear.
+// wrongClock affects one machine at a time, since schedules tolerate no more.
 func wrongClock(in *incident) {
 	if slices.ContainsFunc(in.inEffect, func(o *incident) bool { return o.cause == judge.WrongClock }) {
 		return
@@ -288,43 +292,43 @@ func wrongClock(in *incident) {
 	in.ahead = by
 	in.begin(judge.WrongClock, nobody, ", by %v", by)
 	in.victim.SetClock(by)
-	in.last()
+	in.awaitEnd()
 	in.victim.SetClock(0)
 }
 
 func slowDisk(in *incident) {
-	more := pick(in.rand, in.upTo(100*time.Millisecond), in.upTo(2*time.Second), time.Hour)
-	in.begin(judge.SlowDisk, ifLeader, ", by %v", more)
-	in.victim.Disk.SyncTime += more
-	in.last()
-	in.victim.Disk.SyncTime -= more
+	delay := pick(in.rand, in.upTo(100*time.Millisecond), in.upTo(2*time.Second), time.Hour)
+	in.begin(judge.SlowDisk, ifLeader, ", by %v", delay)
+	in.victim.Disk.SyncTime += delay
+	in.awaitEnd()
+	in.victim.Disk.SyncTime -= delay
 }
 
 func allDisksSlow(in *incident) {
-	more := in.upTo(150 * time.Millisecond)
-	in.begin(judge.SlowDisk, everybody, ", by %v", more)
+	delay := in.upTo(150 * time.Millisecond)
+	in.begin(judge.SlowDisk, everybody, ", by %v", delay)
 	for _, b := range in.boxes() {
-		b.Disk.SyncTime += more
-		defer func() { b.Disk.SyncTime -= more }()
+		b.Disk.SyncTime += delay
+		defer func() { b.Disk.SyncTime -= delay }()
 	}
-	in.last()
+	in.awaitEnd()
 }
 
-// promised is the free space with which locks and deletes must go on.
-const promised = 80 << 20
+// minFreeForLocks is the free space with which the manual guarantees that locks and deletes keep working.
+const minFreeForLocks = 80 << 20
 
-// fullDisk is another program that fills the disk. Sometimes the site stores large values meanwhile.
+// fullDisk fills the victim's disk, as another program would. Sometimes the site stores large values meanwhile.
 func fullDisk(in *incident) {
-	left, cause := pick(in.rand, 0, in.rand.Int64N(promised), promised+in.rand.Int64N(40<<20)), judge.DiskFull
-	if left >= promised {
+	left, cause := pick(in.rand, 0, in.rand.Int64N(minFreeForLocks), minFreeForLocks+in.rand.Int64N(40<<20)), judge.DiskFull
+	if left >= minFreeForLocks {
 		cause = judge.DiskLow
 	}
-	stores := left > 0 && !in.stored && !in.has(smallDatabase) && in.rand.IntN(3) < 1+int(left/promised)
+	stores := left > 0 && !in.stored && !in.has(smallDatabase) && in.rand.IntN(3) < 1+int(left/minFreeForLocks)
 	in.stored = in.stored || stores
 	in.begin(cause, everybody, ", %d MiB left, large values: %t", left>>20, stores)
 	free := in.victim.Disk.Fill(left)
 	if !stores {
-		in.last()
+		in.awaitEnd()
 		free()
 		return
 	}
@@ -336,7 +340,7 @@ func failSyncs(in *incident) {
 	if !in.victim.Disk.FailSyncs {
 		in.begin(judge.BrokenDisk, itsVictim, "")
 		in.victim.Disk.FailSyncs = true
-		in.last()
+		in.awaitEnd()
 		in.victim.Disk.FailSyncs = false
 	}
 }

@@ -37,7 +37,7 @@ func (s *site) inflictAll() {
 				return
 			}
 			in := &incident{site: s, Step: step, rand: rand.New(rand.NewPCG(uint64(step.N), 3)), victim: s.chooseVictim(step)}
-			k.do(in)
+			k.inject(in)
 			if in.over != nil {
 				in.over()
 			}
@@ -119,7 +119,8 @@ func (in *incident) settled() {
 	}
 }
 
-func (in *incident) last() { time.Sleep(in.For) }
+// awaitEnd waits for the duration that the plan gives the incident.
+func (in *incident) awaitEnd() { time.Sleep(in.For) }
 
 func (in *incident) upTo(d time.Duration) time.Duration {
 	return time.Duration(in.rand.Int64N(int64(d))).Round(time.Microsecond)

@@ -94,7 +94,7 @@ func (in *incident) mayTrip(b *box) {
 		b.cutAfter = 1 + in.rand.IntN(pick(in.rand, 20, 80))
 		end = func() { b.cutAfter = 0; b.start() }
 	case 1:
-		left := in.rand.Int64N(promised)
+		left := in.rand.Int64N(minFreeForLocks)
 		trip.Step = plan.Step{Kind: "full disk", For: 10 * time.Second}
 		trip.begin(judge.DiskFull, everybody, ", %d MiB left", left>>20)
 		end = b.Disk.Fill(left)
@@ -102,7 +102,7 @@ func (in *incident) mayTrip(b *box) {
 		return
 	}
 	go func() {
-		trip.last()
+		trip.awaitEnd()
 		end()
 		trip.over()
 	}()
@@ -159,7 +159,7 @@ func leave(in *incident) {
 	in.work()
 	in.mayTrip(in.victim)
 	in.victim.must("leave --force")
-	in.last()
+	in.awaitEnd()
 	in.comeBack()
 }
 
@@ -233,7 +233,7 @@ func (in *incident) save() (name string, loss history.Op, p *probe) {
 		})
 	})
 	p.afterSnapshot()
-	in.last()
+	in.awaitEnd()
 	return name, history.Op{Kind: judge.Loss, Item: in.Kind, N: info.Revision}, p
 }
 
@@ -481,7 +481,7 @@ func (in *incident) takeOverAndReturn(switchOn func()) (common int64) {
 	b.must(waitReady)
 	loss.Call, _ = b.replacedSince(loss.Call)
 	in.rec.Return(loss)
-	in.last()
+	in.awaitEnd()
 	back := history.Now()
 	for _, release := range releases {
 		release()

@@ -19,11 +19,11 @@ import (
 // plannedKinds are the kinds that a plan has only if it names them, or the workload planned.
 func plannedKinds() []kind {
 	all := []kind{
-		{name: "die amid handover", fits: several, do: dieAmidHandover},
-		{name: "fork", risky: true, fits: func(s shape) bool { return s.listed >= 3 }, do: fork},
+		{name: "die amid handover", fits: several, inject: dieDuringHandover},
+		{name: "fork", risky: true, fits: func(s shape) bool { return s.listed >= 3 }, inject: fork},
 	}
 	for _, op := range operator.Operations {
-		all = append(all, kind{name: op.Name, fits: several, do: func(in *incident) { in.operate(op) }})
+		all = append(all, kind{name: op.Name, fits: several, inject: func(in *incident) { in.operate(op) }})
 	}
 	return all
 }
@@ -100,9 +100,9 @@ func (o *operated) SetSecrets(secret, also string) error {
 	return nil
 }
 
-// dieAmidHandover stops the leader gracefully, and kills it or cuts its power while the members delay their writes. A
+// dieDuringHandover stops the leader gracefully, and kills it or cuts its power while the members delay their writes. A
 // distant member makes that delay last.
-func dieAmidHandover(in *incident) {
+func dieDuringHandover(in *incident) {
 	b := in.victim
 	in.standBy()
 	in.begin(judge.Down, itsVictim, "")
@@ -124,5 +124,5 @@ func dieAmidHandover(in *incident) {
 		pick(in.rand, b.proc.Kill, b.PowerCut)()
 	case <-b.proc.Ended: // it did not lead
 	}
-	in.last()
+	in.awaitEnd()
 }

@@ -44,7 +44,7 @@ func rollBack(in *incident) {
 	if in.N%2 == 0 && in.healthy && in.victim.mayHeal() {
 		in.restart()
 	}
-	in.last()
+	in.awaitEnd()
 	in.rollBackTo(im)
 }
 
@@ -134,7 +134,7 @@ func fork(in *incident) {
 			minRevision = min(minRevision, b.revision)
 		}
 	}
-	in.last()
+	in.awaitEnd()
 	bootNewest := newest.hold()
 	boot := in.damageAll(victims)
 	for i, b := range victims {
