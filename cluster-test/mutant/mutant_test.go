@@ -110,6 +110,10 @@ func TestList(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	const maxMutants = 400 // each quotes source text, and so burdens every change of it
+	if len(ms) > maxMutants {
+		t.Errorf("there are %d mutants, and %d are allowed: keep only those of a guarantee or a numbered invariant", len(ms), maxMutants)
+	}
 	tests := map[string]string{} // the source of each package's tests
 	for _, m := range ms {
 		if _, err := m.Overlay(filepath.Join("..", ".."), t.TempDir()); err != nil {
