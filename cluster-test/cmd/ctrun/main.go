@@ -37,7 +37,8 @@ type command struct {
 }
 
 var commands = []command{
-	{"sim", "play random plans of faults on whole clusters in simulated time, and judge what happened", runSim},
+	{"sim", "play plans of faults on whole clusters in simulated time, and judge what happened", runSim},
+	{"search", "play new random plans for a time, and list the seeds that fail", runSearch},
 	{"tests", "run the tests of node and embed, unchanged, in simulated time", runTests},
 	{"smoke", "use all recipes in real processes while a few faults befall them, with the same judges", runSmoke},
 	{"planned", "restart, add, remove and replace real processes under load, and forgive no error on the other machines", runPlanned},

@@ -8,8 +8,6 @@ import (
 	"fmt"
 	"iter"
 	"maps"
-	"math"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -25,37 +23,51 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// A simulation is one call of ctrun sim.
+// A simulation is one call of ctrun sim or ctrun search.
 type simulation struct {
 	program                sim.Program
+	shape, recipes, kinds  string // restrict the plans that seeds draw
 	repeat, shrink, atOnce int
 	dir                    string // for the plans and logs of failures
 	logs                   bool
 
-	mu                      sync.Mutex
-	runs, failed, differing int
-	faults, counts, known   map[string]int
-	took, lasted, recovery  time.Duration
-	worked, judged          time.Duration
+	mu                     sync.Mutex
+	runs, differing        int
+	failures               []failedPlan // those that known.txt does not explain
+	faults, counts, known  map[string]int
+	took, lasted, recovery time.Duration
+	worked, judged         time.Duration
 }
 
-// runSim plays random plans, or those in files.
+// A failedPlan is a plan's seed and shape, with its first violation.
+type failedPlan struct {
+	seed  uint64
+	shape string
+	first plan.Violation
+}
+
+// newSimulation returns a simulation, and defines the flags that both commands have.
+func newSimulation(flags *flag.FlagSet) *simulation {
+	s := &simulation{faults: map[string]int{}, counts: map[string]int{}, known: map[string]int{}}
+	flags.StringVar(&s.shape, "shape", "", "box, pair, two, three, five, served, fleet or boots; if empty, the seed decides")
+	flags.StringVar(&s.recipes, "only", "", "these `recipes` only, with commas between them")
+	flags.StringVar(&s.kinds, "faults", "", "these `kinds` of faults only, with commas between them")
+	flags.IntVar(&s.atOnce, "at-once", runtime.NumCPU(), "how many runs there are at a time")
+	flags.StringVar(&s.dir, "report", "", "the `directory` for the plans and logs of failures; if empty, a new one")
+	return s
+}
+
+// runSim plays the plans of fixed seeds, or those in files. It fails if one of them does.
 func runSim(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("sim", flag.ExitOnError)
-	s := &simulation{faults: map[string]int{}, counts: map[string]int{}, known: map[string]int{}}
-	seeds := flags.String("seeds", "", "a `seed`, or a range such as 1-100; with --for the default is a random one and those after it")
-	lasts := flags.Duration("for", 0, "begin no run after this time")
-	shape := flags.String("shape", "", "box, pair, two, three, five, served, fleet or boots; if empty, the seed decides")
-	only := flags.String("only", "", "these `recipes` only, with commas between them")
-	faults := flags.String("faults", "", "these `kinds` of faults only, with commas between them")
+	s := newSimulation(flags)
+	seeds := flags.String("seeds", "", "a `seed`, or a range such as 1-100")
 	debug := flags.Bool("debug", false, "the logs also have each operation, and the goroutines of a site that is stuck")
 	profile := flags.String("profile", "", "write a profile of the last run into this `file`")
 	flags.IntVar(&s.repeat, "repeat", 1, "play each plan so often, and demand the same history")
 	flags.IntVar(&s.shrink, "shrink", 30, "how many runs may be spent on shortening a plan that fails")
-	flags.IntVar(&s.atOnce, "at-once", runtime.NumCPU(), "how many runs there are at a time")
-	flags.StringVar(&s.dir, "report", "", "the `directory` for the plans and logs of failures; if empty, a new one")
 	flags.BoolVar(&s.logs, "log", false, "print the whole log of each run")
-	flags.Usage = usage(flags, "sim [--seeds 1-100] [--for 10m] [--repeat 2] [PLAN]...")
+	flags.Usage = usage(flags, "sim [--seeds 1-100] [--repeat 2] [PLAN]...")
 	flags.Parse(args)
 	var plans []plan.Plan
 	for _, file := range flags.Args() {
@@ -69,10 +81,32 @@ func runSim(ctx context.Context, args []string) error {
 		}
 		plans = append(plans, p)
 	}
-	first, last, err := seedRange(*seeds, *lasts, len(plans))
+	first, last, err := seedRange(*seeds, len(plans))
 	if err != nil {
 		return err
 	}
+	err = s.playAll(ctx, []string{fmt.Sprint("--debug=", *debug), "--profile=" + *profile}, func(yield func(plan.Plan) bool) {
+		for _, p := range plans {
+			if !yield(p) {
+				return
+			}
+		}
+		for seed := first; seed <= last; seed++ {
+			if !yield(s.planOf(seed)) {
+				return
+			}
+		}
+	})
+	return errors.Join(err, s.verdict())
+}
+
+// planOf returns the plan that a seed draws.
+func (s *simulation) planOf(seed uint64) plan.Plan {
+	return plan.Plan{Seed: seed, Draw: true, Shape: s.shape, Recipes: list(s.recipes), Kinds: list(s.kinds)}
+}
+
+// playAll builds the simulation, plays the plans with these arguments, and prints the totals.
+func (s *simulation) playAll(ctx context.Context, args []string, plans iter.Seq[plan.Plan]) error {
 	tmp, err := os.MkdirTemp("", "sim-")
 	if err != nil {
 		return err
@@ -82,21 +116,9 @@ func runSim(ctx context.Context, args []string) error {
 	if s.program, err = sim.Build(ctx, tmp, nil); err != nil {
 		return err
 	}
-	s.program.Args = []string{fmt.Sprint("--debug=", *debug), "--profile=" + *profile}
-	began := time.Now()
-	err = each(ctx, s.atOnce, func(yield func(plan.Plan) bool) {
-		for _, p := range plans {
-			if !yield(p) {
-				return
-			}
-		}
-		for seed := first; seed <= last && (*lasts == 0 || time.Since(began) < *lasts); seed++ {
-			if !yield(plan.Plan{Seed: seed, Draw: true, Shape: *shape, Recipes: list(*only), Kinds: list(*faults)}) {
-				return
-			}
-		}
-	}, s.play)
-	return errors.Join(err, s.sum())
+	s.program.Args = args
+	defer s.printTotals()
+	return each(ctx, s.atOnce, plans, s.play)
 }
 
 func list(text string) (all []string) {
@@ -109,18 +131,15 @@ func list(text string) (all []string) {
 	return all
 }
 
-func seedRange(text string, lasts time.Duration, plans int) (first, last uint64, err error) {
-	switch {
-	case text == "" && lasts > 0:
-		return rand.Uint64N(1e9), math.MaxInt64, nil
-	case text == "" && plans > 0:
+func seedRange(text string, plans int) (first, last uint64, err error) {
+	if text == "" && plans > 0 {
 		return 1, 0, nil
 	}
 	from, to, _ := strings.Cut(text, "-")
 	first, err1 := strconv.ParseUint(strings.TrimSpace(from), 10, 63)
 	last, err2 := strconv.ParseUint(strings.TrimSpace(cmp.Or(to, from)), 10, 63)
 	if err1 != nil || err2 != nil || last < first {
-		return 0, 0, fmt.Errorf("--seeds is %q: say what to play, as in ctrun sim --seeds 1-100, ctrun sim --for 10m, or ctrun sim FILE", text)
+		return 0, 0, fmt.Errorf("--seeds is %q: say what to play, as in ctrun sim --seeds 1-100, or ctrun sim FILE", text)
 	}
 	return first, last, nil
 }
@@ -202,7 +221,7 @@ func (s *simulation) play(ctx context.Context, p plan.Plan) error {
 	if known != "" {
 		s.known[known]++
 	} else if len(r.Violations) > 0 {
-		s.failed++
+		s.failures = append(s.failures, failedPlan{r.Plan.Seed, r.Plan.Shape, r.Violations[0]})
 		return s.explain(short)
 	}
 	return nil
@@ -235,13 +254,9 @@ func (s *simulation) explain(r plan.Result) (err error) {
 	return nil
 }
 
-func (s *simulation) sum() error {
+func (s *simulation) printTotals() {
 	if s.runs == 0 {
-		return nil
-	}
-	total := 0
-	for _, n := range s.faults {
-		total += n
+		return
 	}
 	for i, counts := range []map[string]int{s.faults, s.counts, s.known} {
 		var all []string
@@ -250,18 +265,36 @@ func (s *simulation) sum() error {
 		}
 		fmt.Printf("%s: %s\n", []string{"faults", "counts", "known"}[i], cmp.Or(strings.Join(all, ", "), "none"))
 	}
-	rate := 2 * float64(total) / s.took.Hours()
 	fmt.Printf("%d faults in %v of simulated time and %v of a processor: %.0f an hour on two; the longest recovery took %v\n",
-		total, s.lasted.Round(time.Second), s.took.Round(time.Second), rate, s.recovery.Round(time.Second))
+		sumCounts(s.faults), s.lasted.Round(time.Second), s.took.Round(time.Second), s.faultsPerHour(), s.recovery.Round(time.Second))
 	if s.worked > 0 {
 		fmt.Printf("the recipes were judged for %.1f %% of the time in which they worked\n", 100*s.judged.Seconds()/s.worked.Seconds())
 	}
-	fmt.Printf("sim: %d passed, %d failed\n", s.runs-s.failed, s.failed)
+}
+
+func sumCounts(counts map[string]int) (total int) {
+	for _, n := range counts {
+		total += n
+	}
+	return total
+}
+
+// faultsPerHour is the rate on two processors.
+func (s *simulation) faultsPerHour() float64 {
+	return 2 * float64(sumCounts(s.faults)) / s.took.Hours()
+}
+
+// verdict returns an error if a plan has failed, or has not repeated itself.
+func (s *simulation) verdict() error {
+	if s.runs == 0 {
+		return nil
+	}
+	fmt.Printf("sim: %d passed, %d failed\n", s.runs-len(s.failures), len(s.failures))
 	switch {
-	case s.failed > 0:
+	case len(s.failures) > 0:
 		return errBroken
 	case s.differing > 0:
 		return errDiffers
 	}
-	return figure.Keep([]figure.Row{figure.AtLeast("faults an hour", rate, "", 10_000, "")})
+	return figure.Keep([]figure.Row{figure.AtLeast("faults an hour", s.faultsPerHour(), "", 10_000, "")})
 }
