@@ -194,11 +194,13 @@ func TestScheduleCatchUp(t *testing.T) {
 	run := func(slot, at int64) history.Op {
 		return op("a", ScheduleRun, at*1000, at*1000+1, n(1), fence(at), value(Slot(time.Unix(slot, 0))), items(Slot(time.Unix(at, 0))))
 	}
-	calm := op("plan", Recovered, 1, 1)
+	calm, stopped := op("plan", Recovered, 1, 1), op("plan", WorkloadEnd, 115_000, 115_000)
 	runCases(t, Schedules, []testCase{
 		{"the newest", ops(calm, run(100, 100), run(130, 130), run(131, 131)), ""},
 		{"an interrupted one again", ops(calm, run(100, 100), run(100, 130), run(120, 131)), ""},
 		{"an older one twice", ops(calm, run(110, 130), run(110, 131), run(120, 132)), "only the newest slot is made up for"},
 		{"an older one too", ops(calm, run(100, 100), run(110, 130), run(120, 131)), "only the newest slot is made up for"},
+		{"the one that waited when all runners stopped", ops(calm, run(100, 100), stopped, run(110, 130), run(120, 131)), ""},
+		{"two older ones after that stop", ops(calm, stopped, run(100, 130), run(110, 131), run(120, 132)), "only the newest slot is made up for"},
 	})
 }

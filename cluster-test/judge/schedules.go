@@ -60,7 +60,7 @@ func Schedules(h []history.Op) Verdict {
 			continue
 		}
 		v.checkSlotOrder(name, runs)
-		v.checkCatchUp(name, runs, all)
+		v.checkCatchUp(name, runs, all, workloadEnd(h))
 		v.checkGaps(h, name, runs, "each slot is begun, or a later one")
 		if clock >= 0 {
 			v.checkNotEarly(name, runs, h[clock].N-h[clock].Call)
@@ -119,15 +119,17 @@ func (v *Verdict) checkSlotOrder(name string, runs []history.Op) {
 }
 
 // checkCatchUp checks that no slot first starts while a later slot, which also runs, is overdue. After a fault one such
-// slot may start, since no process may have been able to enqueue the later slot yet.
-func (v *Verdict) checkCatchUp(name string, runs []history.Op, all causes) {
+// slot may start, since no process may have been able to enqueue the later slot yet. The end of the
+// workload is such an outage too: it stops all runners, and the final check starts them again.
+func (v *Verdict) checkCatchUp(name string, runs []history.Op, all causes, runnersStopped int64) {
 	runs = filter(runs, func(r history.Op) bool { return !r.Live && r.N == 1 && len(r.Items) > 0 })
 	// A run that ends with its process's context counts as no attempt. Its slot begins again, also as attempt 1.
 	runs = slices.CompactFunc(runs, func(a, b history.Op) bool { return a.Item == b.Item })
+	firstAfterStop := slices.IndexFunc(runs, func(r history.Op) bool { return r.Call > runnersStopped })
 	for i, r := range runs {
 		active := all.active(r.Call, r.Call, MaxDetectionDelay)
 		later := i + 1
-		if len(active.harmful()) > 0 {
+		if len(active.harmful()) > 0 || i == firstAfterStop {
 			later++
 		}
 		began, err := time.Parse(time.RFC3339Nano, r.Items[0])

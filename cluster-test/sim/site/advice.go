@@ -36,6 +36,8 @@ var (
 	keepsLone   = regexp.MustCompile(`to keep the data of (n\d+) instead, switch the others off`)
 )
 
+const renewsSecret = "delete it: a single node then makes a new secret"
+
 // actions returns what a problem that b shows says to do, in its order. All faults are over when a person
 // reads it, so what is still missing is lost for good, and each "if it is lost" applies.
 func actions(b *box, p node.Problem) (all []action) {
@@ -83,6 +85,11 @@ func (s *site) followAdvice(followed map[string]int) bool {
 				}
 				continue
 			}
+			if strings.Contains(p.Do, renewsSecret) && followed[b.Name+p.Code] == 0 {
+				followed[b.Name+p.Code]++
+				s.deleteSecret(b, p)
+				return true
+			}
 			for _, a := range actions(b, p) {
 				if key := a.on.Name + a.command; followed[key] == 0 {
 					followed[key]++
@@ -127,6 +134,18 @@ func (s *site) repairValues(b *box, p node.Problem) {
 	if err != nil {
 		s.rec.Note(history.Op{Kind: judge.AdviceFollowed, Name: p.Code, Item: p.Do, Result: history.No, Error: err.Error()})
 	}
+}
+
+// deleteSecret deletes the corrupt secret of a single node. The operator has no backup of that file.
+func (s *site) deleteSecret(b *box, p node.Problem) {
+	in := s.advised(p, b)
+	in.work()
+	defer in.over()
+	defer b.switchOff()()
+	if err := os.Remove(filepath.Join(b.cfg.DataDir, "cluster.secret")); err != nil {
+		s.rec.Note(history.Op{Kind: judge.AdviceFollowed, Name: p.Code, Item: p.Do, Result: history.No, Error: err.Error()})
+	}
+	b.Disk.Recount()
 }
 
 // keepDataOf follows the guide that p names: the other machines are switched off, and b takes over.
