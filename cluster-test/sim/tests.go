@@ -31,6 +31,8 @@ import (
 	"` + here + `/inside"
 )
 
+const inSimulation = true
+
 var foreign goleak.Option
 
 func inWorld(main func()) {

@@ -8,21 +8,23 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// A long test is left to the simulation only if its package has the list, and the list does not name it.
+// A long test is left to the simulation if one of its package's lists says so.
 func TestLongIsLeftToTheSimulation(t *testing.T) {
 	for _, c := range []struct {
-		extent, list string
-		runs         bool
+		extent, file, list string
+		runs               bool
 	}{
-		{"unsimulated", "", true},
-		{"unsimulated", "TestOther\r\n" + t.Name() + " # why\r\n", true},
-		{"unsimulated", "# " + t.Name() + "\nTestLong\n", false},
-		{"each", "TestOther\n", true},
+		{"unsimulated", testenv.RealTimeList, "", true},
+		{"unsimulated", testenv.RealTimeList, "TestOther\r\n" + t.Name() + " # why\r\n", true},
+		{"unsimulated", testenv.RealTimeList, "# " + t.Name() + "\nTestLong\n", false},
+		{"each", testenv.RealTimeList, "TestOther\n", true},
+		{"all", testenv.SimulatedOnlyList, t.Name() + "\n", false},
+		{"unsimulated", testenv.SimulatedOnlyList, "TestOther\n", true},
 	} {
 		t.Setenv("QUORATE_TESTS", c.extent)
 		t.Chdir(t.TempDir())
 		if c.list != "" {
-			if err := os.CopyFS(".", fstest.MapFS{testenv.RealTimeList: {Data: []byte(c.list)}}); err != nil {
+			if err := os.CopyFS(".", fstest.MapFS{c.file: {Data: []byte(c.list)}}); err != nil {
 				t.Fatal(err)
 			}
 		}

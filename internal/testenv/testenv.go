@@ -5,6 +5,8 @@
 //	each         each test, with a part of its cases
 //	unsimulated  the same without the long tests that `ctrun tests` runs in simulated time; .ci/run runs both
 //	all          each test, with all its cases; .ci/long and the mutants do this
+//
+// Tests that are slow to build also need the build tag full; see CONTRIBUTING.md.
 package testenv
 
 import (
@@ -38,6 +40,9 @@ func Quick() bool {
 // wait for several seconds.
 func Long(t testing.TB) {
 	t.Helper()
+	if !inSimulation && SimulatedOnly(".", t.Name()) {
+		t.Skipf("it runs only in simulated time: in cluster-test, go run ./cmd/ctrun tests --run %s", t.Name())
+	}
 	if Quick() {
 		t.Skip("a long test: " + extentEnv + "=each runs it, and so does -run")
 	}

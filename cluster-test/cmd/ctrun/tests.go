@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"io/fs"
@@ -26,7 +27,7 @@ type testRun struct {
 	passed, failed atomic.Int64
 }
 
-// runTests runs the tests of each package that has a [testenv.RealTimeList], except those in that list.
+// runTests runs the tests for which [testenv.Simulated] is true.
 func runTests(ctx context.Context, args []string) (err error) {
 	flags := flag.NewFlagSet("tests", flag.ExitOnError)
 	r := &testRun{Tests: sim.Tests{Extent: "each"}}
@@ -65,16 +66,37 @@ func runTests(ctx context.Context, args []string) (err error) {
 
 func simulatedPackages(root string) (packages []string, err error) {
 	err = fs.WalkDir(os.DirFS(root), ".", func(path string, _ fs.DirEntry, err error) error {
-		if pkg, found := strings.CutSuffix(path, "/"+testenv.RealTimeList); found {
-			packages = append(packages, pkg)
+		for _, list := range testLists {
+			if pkg, found := strings.CutSuffix(path, "/"+list); found && !slices.Contains(packages, pkg) {
+				packages = append(packages, pkg)
+			}
 		}
 		return err
 	})
 	return packages, err
 }
 
+var testLists = []string{testenv.RealTimeList, testenv.SimulatedOnlyList}
+
+// readTestLists returns the tests in each of the package's lists. It fails if the package has no list.
+func readTestLists(dir string) (map[string][]string, error) {
+	lists := map[string][]string{}
+	for _, list := range testLists {
+		tests, err := testenv.ReadList(dir, list)
+		if err == nil {
+			lists[list] = tests
+		} else if !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+	}
+	if len(lists) == 0 {
+		return nil, fmt.Errorf("it has no %s", strings.Join(testLists, " or "))
+	}
+	return lists, nil
+}
+
 func (r *testRun) runPackage(ctx context.Context, pkg string) error {
-	exceptions, err := testenv.RealTime(filepath.Join(r.Root, pkg))
+	lists, err := readTestLists(filepath.Join(r.Root, pkg))
 	if err != nil {
 		return fmt.Errorf("%q is no package with simulated tests, such as node (flags go before the packages): %w", pkg, err)
 	}
@@ -91,13 +113,15 @@ func (r *testRun) runPackage(ctx context.Context, pkg string) error {
 	if err != nil {
 		return err
 	}
-	for _, name := range exceptions {
-		if !slices.Contains(tests, name) {
-			return fmt.Errorf("%s has no test %s: delete that line of its %s", pkg, name, testenv.RealTimeList)
+	for list, names := range lists {
+		for _, name := range names {
+			if !slices.Contains(tests, name) {
+				return fmt.Errorf("%s has no test %s: delete that line of its %s", pkg, name, list)
+			}
 		}
 	}
 	return each(ctx, r.atOnce, slices.Values(tests), func(ctx context.Context, name string) error {
-		if slices.Contains(exceptions, name) || !r.match.MatchString(name) {
+		if !r.Has(pkg, name) || !r.match.MatchString(name) {
 			return nil
 		}
 		return r.runTest(ctx, pkg, bin, name)
