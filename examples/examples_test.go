@@ -1,3 +1,5 @@
+//go:build full
+
 // Package examples_test runs the examples as processes, on three nodes.
 package examples_test
 

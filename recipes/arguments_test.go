@@ -1,3 +1,5 @@
+//go:build full
+
 package recipes_test
 
 import (
@@ -6,7 +8,6 @@ import (
 	"fmt"
 	"io/fs"
 	"math/big"
-	"strings"
 	"testing"
 	"time"
 
@@ -14,12 +15,6 @@ import (
 	"github.com/quorate/quorate/recipes/schedule"
 	"github.com/quorate/quorate/recipes/setting"
 )
-
-func (rec *eventRecorder) countInLog(text string) int {
-	rec.mu.Lock()
-	defer rec.mu.Unlock()
-	return strings.Count(rec.log, text)
-}
 
 func onlyError[T any](_ T, err error) error { return err }
 

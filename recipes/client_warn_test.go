@@ -20,6 +20,12 @@ type eventRecorder struct {
 	events []string // "type name error"
 }
 
+func (rec *eventRecorder) countInLog(text string) int {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	return strings.Count(rec.log, text)
+}
+
 func (rec *eventRecorder) Write(p []byte) (int, error) {
 	rec.mu.Lock()
 	defer rec.mu.Unlock()

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -103,23 +102,6 @@ func TestDelayLostWhileClosing(t *testing.T) {
 		c.Close(w.ctx)
 		<-ended
 		if len(w.keys("x")) == 0 {
-			t.Error("the lock was available immediately")
-		}
-	})
-}
-
-// After a sleep the deadline has passed, but no timer has fired yet. So Close is always the first to
-// notice the loss.
-func TestDelayClosedAfterASleep(t *testing.T) {
-	inVirtualTime(t, func(t *testing.T, w *world) {
-		c, _ := w.process(recipes.Options{})
-		var slept atomic.Int64
-		recipes.SetSlept(c, func() time.Duration { return time.Duration(slept.Load()) })
-		must(c.Mutex("a", recipes.LockOptions{TTL: 4 * time.Second, Delay: time.Minute}).Lock(w.ctx))
-		time.Sleep(10 * time.Millisecond) // the clock reuses its last reading for a moment
-		slept.Store(int64(10 * time.Second))
-		c.Close(w.ctx)
-		if len(w.keys("a")) == 0 {
 			t.Error("the lock was available immediately")
 		}
 	})

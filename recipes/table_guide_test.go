@@ -1,3 +1,5 @@
+//go:build full
+
 package recipes_test
 
 // docs/tables.md prints these functions and the first test.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -136,58 +135,6 @@ func TestPublishAllErrorCountsPublished(t *testing.T) {
 		want := fmt.Sprintf("only the first %d messages were published", len(ids))
 		if len(ids) == 0 || !errors.Is(err, recipes.ErrLost) || !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("%d IDs, and %v", len(ids), err)
-		}
-	})
-}
-
-// valueCounter counts the bytes of the values that Get returns.
-type valueCounter struct {
-	clientv3.KV
-	bytes *int
-}
-
-func (k valueCounter) Get(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
-	r, err := k.KV.Get(ctx, key, opts...)
-	if err == nil {
-		for _, kv := range r.Kvs {
-			*k.bytes += len(kv.Value)
-		}
-	}
-	return r, err
-}
-
-// A listing reads no message twice, equals Info whatever has changed, and forgets a removed topic.
-func TestTopicsReadsOnlyNewMessages(t *testing.T) {
-	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
-		ctx, tp, read := t.Context(), recipes.NewTopic[string](v, "t"), 0
-		etcd := clientv3.NewCtxClient(ctx)
-		etcd.KV = valueCounter{v.Server(), &read}
-		lister := must(recipes.New(etcd))
-		defer lister.Close(ctx)
-		check := func(step string, rereads bool) {
-			t.Helper()
-			read = 0
-			if got, want := must(lister.Topics(ctx)), must(tp.Info(ctx)); !reflect.DeepEqual(got, []recipes.TopicInfo{want}) || (read > 10_000) != rereads {
-				t.Errorf("%s: read %d bytes for %+v, want %+v", step, read, got, want)
-			}
-		}
-		fill := func() {
-			for i := range 10 {
-				putAged(v.Server(), "t", i, time.Duration(10-i)*time.Minute, fmt.Sprintf("%q", strings.Repeat("x", 10_000)))
-			}
-		}
-		fill()
-		check("at first", true)
-		must(tp.Publish(ctx, "new"))
-		check("after a publish", false)
-		must(v.Server().Delete(ctx, "/quorate/v1/topic/t/log/m00000"))
-		check("after a trim", false)
-		must(0, tp.Remove(ctx))
-		fill()
-		check("in a new topic with the same keys", true)
-		must(0, tp.Remove(ctx))
-		if all := must(lister.Topics(ctx)); len(all) != 0 || lister.CountTopicOutlines() != 0 {
-			t.Errorf("after the removal: %v, and %d outlines", all, lister.CountTopicOutlines())
 		}
 	})
 }

@@ -83,6 +83,6 @@ jobs:
       - uses: actions/setup-go@v7
         with:
           go-version: "1.27"
-      - run: go vet ./...
+      - run: go vet -tags=full ./...
       - run: go run ./examples/hello
-      - run: go test ${{ matrix.packages }}
+      - run: go test -tags=full ${{ matrix.packages }}

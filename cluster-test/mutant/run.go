@@ -68,7 +68,7 @@ func (r runner) build(ctx context.Context, pkg, overlay, bin string) error {
 		return r.simulation.Build(ctx, pkg, changed, bin)
 	}
 	// Without debug information, since linking is most of the time.
-	args := []string{"test", "-c", "-vet=off", "-ldflags=-s -w", "-o", bin}
+	args := []string{"test", "-c", "-tags=full", "-vet=off", "-ldflags=-s -w", "-o", bin}
 	if overlay != "" {
 		args = append(args, "-overlay", overlay)
 	}

@@ -64,7 +64,7 @@ func withOverlay(ctx context.Context, dir string, changed map[string]string, ver
 	if err := errors.Join(err, os.WriteFile(path, list, 0o600)); err != nil {
 		return err
 	}
-	cmd := exec.CommandContext(ctx, "go", append([]string{verb, "-tags=sim", "-buildvcs=false", "-ldflags=-w", "-overlay", path}, args...)...)
+	cmd := exec.CommandContext(ctx, "go", append([]string{verb, "-tags=sim,full", "-buildvcs=false", "-ldflags=-w", "-overlay", path}, args...)...)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("go %s with the simulation's overlay, which was written for %s, on %s: %w\n%s", verb, overlay.Fits, version, err, out)

@@ -49,7 +49,7 @@ func (s *alertSite) start(name string, when schedule.When, o schedule.Options) *
 			return errors.New("no tape")
 		}
 		return nil
-	}, schedule.Clock(o, func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load())) }))
+	}, withClock(o, func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load())) }))
 	time.Sleep(time.Second)
 	return p
 }

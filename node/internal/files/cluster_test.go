@@ -19,7 +19,6 @@ import (
 	"github.com/quorate/quorate/internal/filekeys"
 	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
-	"github.com/quorate/quorate/node/internal/files"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
@@ -96,12 +95,6 @@ func TestFilesCluster(t *testing.T) {
 		t.Error("n3 still says that it is behind")
 	}
 	awaitText(t, "from afar", m.Restart(0))
-}
-
-func init() {
-	files.NewEtcd = func(t *testing.T) *clientv3.Client {
-		return nodetest.New(t, node.Config{Files: node.FilesConfig{Space: -1}}).Etcd()
-	}
 }
 
 // Two applications and the node each have their own files named x.

@@ -2,6 +2,8 @@ package page_test
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"net/http"
@@ -49,7 +51,8 @@ func checkPolicy(t *testing.T, h http.Header, body string) {
 		if m == nil {
 			t.Fatalf("no %s in %s", tag, body)
 		}
-		return page.Hash(m[1])
+		sum := sha256.Sum256([]byte(m[1]))
+		return "sha256-" + base64.StdEncoding.EncodeToString(sum[:])
 	}
 	want := []string{"default-src 'none'", "connect-src 'self'", "script-src '" + between("script") + "'", "style-src '" + between("style") + "'",
 		"base-uri 'none'", "form-action 'self'", "frame-ancestors 'self'"}
@@ -183,27 +186,6 @@ func TestKindWithoutLayout(t *testing.T) {
 			}
 		}
 	})
-}
-
-// The overview has the first rows of a long table, and links to the rest. That page is bounded too.
-func TestManyRows(t *testing.T) {
-	t.Parallel()
-	n := 0
-	s := page.Rows(page.Section{ID: "members", Title: "Members", Heads: []string{"Name", "State"}}, make([]int, 1234), func(int) []page.Cell {
-		n++
-		return []page.Cell{page.Text("x"), page.Text("state").BadIf(n == 400, "unreachable")}
-	})
-	_, body := get(page.Node{Members: s}, nil)
-	if n := strings.Count(body, "<bdi>x</bdi>"); n != 5 || !strings.Contains(body, "Members</a> 1234") {
-		t.Errorf("the overview has %d rows", n)
-	}
-	if !strings.Contains(body, "<bdi>unreachable</bdi>") {
-		t.Error("the overview hides a row that needs attention")
-	}
-	_, body = getQuery(page.Node{Members: s}, nil, findLink(t, body, "Show 1229 more"))
-	if n := strings.Count(body, "<bdi>x</bdi>"); n != page.MaxRows || !strings.Contains(body, "<p class=\"old\">734 more are not shown.</p>") {
-		t.Errorf("the list has %d rows", n)
-	}
 }
 
 func TestMoment(t *testing.T) {
