@@ -33,17 +33,27 @@ func (e indexEntry[T]) compareToPosition(position string) int {
 	return strings.Compare(e.order, position)
 }
 
-// An indexRun is an immutable part of one group, so a page reads adjacent memory, and compares almost nothing.
+// An indexRun is a part of one group, so a page reads adjacent memory, and compares almost nothing.
 type indexRun[T any] struct {
 	start   string          // the encoded group, followed by a position that no entry precedes
 	entries []indexEntry[T] // sorted; all precede the next run's start
+	owner   *byte           // that of the only indexRuns that may change entries in place
 }
 
 // indexRuns are the entries of all groups of an index. No run is empty.
-type indexRuns[T any] struct{ tree *btree.BTree[indexRun[T]] }
+type indexRuns[T any] struct {
+	tree  *btree.BTree[indexRun[T]]
+	owner *byte // marks the runs that it shares with no clone
+}
 
 func newIndexRuns[T any]() indexRuns[T] {
-	return indexRuns[T]{btree.New(treeDegree, func(a, b indexRun[T]) bool { return a.start < b.start })}
+	return indexRuns[T]{btree.New(treeDegree, func(a, b indexRun[T]) bool { return a.start < b.start }), new(byte)}
+}
+
+// clone returns a copy that shares all runs. Afterwards neither owns them.
+func (x *indexRuns[T]) clone() indexRuns[T] {
+	x.owner = new(byte)
+	return indexRuns[T]{x.tree.Clone(), new(byte)}
 }
 
 // findRun returns the run in which a position is or belongs. That may be a new one.
@@ -99,7 +109,7 @@ func compareEdits[T any](a, b indexEdit[T]) int {
 	return cmp.Or(a.compare(b.indexEntry), a.delta-b.delta)
 }
 
-// apply applies edits, and copies each run that they touch once. It returns false if an entry to remove is missing.
+// apply applies edits, and copies each run at most once. It returns false if an entry to remove is missing.
 func (x indexRuns[T]) apply(edits []indexEdit[T]) bool {
 	slices.SortFunc(edits, compareEdits)
 	for len(edits) > 0 { // backwards, which fills the tree's nodes
@@ -109,7 +119,11 @@ func (x indexRuns[T]) apply(edits []indexEdit[T]) bool {
 		for i > 0 && edits[i-1].group == group && edits[i-1].compareToPosition(run.start[len(group):]) >= 0 {
 			i--
 		}
-		entries, ok := mergeEdits(run.entries, edits[i:])
+		merge := mergeEdits[T]
+		if run.owner == x.owner && len(edits)-i <= 2 {
+			merge = editInPlace[T]
+		}
+		entries, ok := merge(run.entries, edits[i:])
 		if !ok {
 			return false
 		}
@@ -140,6 +154,21 @@ func mergeEdits[T any](entries []indexEntry[T], edits []indexEdit[T]) (merged []
 	return append(merged, entries...), true
 }
 
+// editInPlace is mergeEdits without a copy, for the removal and the addition of one changed row.
+func editInPlace[T any](entries []indexEntry[T], edits []indexEdit[T]) ([]indexEntry[T], bool) {
+	for _, edit := range edits {
+		switch i, found := slices.BinarySearchFunc(entries, edit.indexEntry, indexEntry[T].compare); {
+		case edit.delta > 0:
+			entries = slices.Insert(entries, i, edit.indexEntry)
+		case found:
+			entries = slices.Delete(entries, i, i+1)
+		default:
+			return nil, false
+		}
+	}
+	return entries, true
+}
+
 // replaceRun stores entries in as few runs of equal length as can hold them.
 func (x indexRuns[T]) replaceRun(group, start string, entries []indexEntry[T]) {
 	runs := (len(entries) + maxRunLength - 1) / maxRunLength
@@ -149,11 +178,11 @@ func (x indexRuns[T]) replaceRun(group, start string, entries []indexEntry[T]) {
 	}
 	for n := runs; n > 1; n-- {
 		cut := len(entries) - len(entries)/n
-		x.tree.ReplaceOrInsert(indexRun[T]{group + entries[cut].position(), slices.Clone(entries[cut:])})
+		x.tree.ReplaceOrInsert(indexRun[T]{group + entries[cut].position(), slices.Clone(entries[cut:]), x.owner})
 		entries = entries[:cut]
 	}
 	if runs > 1 {
 		entries = slices.Clone(entries) // frees the other runs' part of the array
 	}
-	x.tree.ReplaceOrInsert(indexRun[T]{start, entries})
+	x.tree.ReplaceOrInsert(indexRun[T]{start, entries, x.owner})
 }
