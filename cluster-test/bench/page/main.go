@@ -100,8 +100,18 @@ func (p *page) Table() string {
 	return head + strings.Join(p.rows, "") + "\n```sh\n" + strings.Join(p.commands, "\n") + "\n```"
 }
 
-// Hardware describes the machine.
-func (p *page) Hardware() string { return report.Hardware() }
+// Hardware describes the machine. If the page keeps rows of other machines, it names those too.
+func (p *page) Hardware() string {
+	former := regexp.MustCompile(`(?s)were measured on (.*)\.\n$`).FindStringSubmatch(p.former)
+	if p.only == "" || former == nil {
+		return report.Hardware()
+	}
+	machines := strings.ReplaceAll(former[1], "\n", " ")
+	if !strings.Contains(machines, report.Hardware()) {
+		machines += ", or on " + report.Hardware()
+	}
+	return machines
+}
 
 // quantity rounds to two digits: a repetition on a shared machine changes the second one.
 func quantity(v float64, unit string) string {

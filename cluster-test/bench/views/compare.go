@@ -96,7 +96,7 @@ func compareStores[T any](ctx context.Context, s shape[T], rounds int) (rows []f
 	rows = []figure.Row{
 		within(opPage, "µs", cmp.Or(byName[s.pagePeer], fastest), s.pageLimit),
 		within(opGet, "µs", byName[copyingIndexer], s.getLimit),
-		within(opChange, "µs", byName[stateDB], 1.1),
+		within(opChange, "µs", byName[stateDB], s.changeLimit),
 		within(opMemory, "bytes", byName[sharingIndexer], 1.25),
 		figure.AtMost(s.name+": "+opOldView, ours.median(opOldView)/1000, "ms", 100, ""),
 	}

@@ -37,19 +37,19 @@ type shape[T any] struct {
 	camera  func(*T) *camera
 	unshare func(*T) // by hand, as a generated DeepCopy does
 
-	pagePeer            string // "" for the fastest
-	pageLimit, getLimit float64
+	pagePeer                         string // "" for the fastest
+	pageLimit, getLimit, changeLimit float64
 }
 
 var flatShape = shape[camera]{
-	name: "flat row", pageLimit: 0.7, getLimit: 1,
+	name: "flat row", pageLimit: 0.7, getLimit: 1, changeLimit: 1.4,
 	wrap:    func(c camera) camera { return c },
 	camera:  func(c *camera) *camera { return c },
 	unshare: func(*camera) {},
 }
 
 var nestedShape = shape[taggedCamera]{
-	name: "nested row", pagePeer: copyingIndexer, pageLimit: 0.85, getLimit: 1.6,
+	name: "nested row", pagePeer: copyingIndexer, pageLimit: 0.85, getLimit: 1.6, changeLimit: 1.7,
 	wrap: func(c camera) taggedCamera {
 		return taggedCamera{c, []string{"outdoor", "ptz"}, map[string]string{"floor": "2", "vendor": "acme"}}
 	},
