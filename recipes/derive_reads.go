@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sort"
 	"strings"
+	"sync/atomic"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -75,7 +76,8 @@ func logCacheRead(read session.CacheRead) {
 // LogSettingRead tells Derive that this goroutine has read a setting that is secret, or whose value may be wrong. That
 // error must not quote the value.
 func (wiredClient) LogSettingRead(secret bool, unusable error) {
-	if session.Deriving.Load() > 0 {
-		addToRunLog(func(l *runLog) { l.readSecret, l.badSetting = l.readSecret || secret, cmp.Or(l.badSetting, unusable) })
-	}
+	addToRunLog(func(l *runLog) { l.readSecret, l.badSetting = l.readSecret || secret, cmp.Or(l.badSetting, unusable) })
 }
+
+// Deriving returns session.Deriving.
+func (wiredClient) Deriving() *atomic.Int64 { return &session.Deriving }
