@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/bootstrap/rules"
@@ -109,6 +110,41 @@ func TestRule(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// A machine without a default route moves to another subnet, while its join list keeps the former addresses.
+func TestRenumberedWithoutDefaultRoute(t *testing.T) {
+	t.Parallel()
+	machine := newMachine(t)
+	find := bootstrap.OwnAddr{Seeds: []netip.AddrPort{netip.MustParseAddrPort("10.50.0.2:4780")}, Port: bootstrap.BasePort}
+	own := newAdvertiser()
+	own.Names = NewNames(find, bootstrap.Search{}, "")
+	var advertised netip.Addr
+	for i, s := range []struct {
+		ip     string
+		passed time.Duration
+		want   string
+	}{
+		{ip: "address flush dev lan0\n" + addPrivate, want: private},
+		{ip: flush + "\naddress add 10.60.0.1/24 dev lan1", want: private},
+		{passed: renumberDelay, want: "10.60.0.1"},
+		{ip: addPrivate, want: private},
+		{ip: flush + "\naddress add 10.60.0.1/24 dev lan1", want: private},
+	} {
+		if _, err := machine.IP(s.ip); err != nil {
+			t.Fatal(err)
+		}
+		own.unroutedSince = own.unroutedSince.Add(-s.passed)
+		var err error
+		machine.Do(func() {
+			if !advertised.IsValid() || own.DetectChange(true, alwaysMove) {
+				advertised, err = own.Choose(find, rules.State{Member: true}, false)
+			}
+		})
+		if err != nil || advertised.String() != s.want {
+			t.Fatalf("step %d %+v: it advertises %v, with the error %v", i, s, advertised, err)
+		}
 	}
 }
 
