@@ -37,6 +37,14 @@ type Event struct {
 	Crash   *Crash           `json:"crash,omitempty"`   // of the event "crashed"
 }
 
+// ProblemKey pairs the events problem and problem_solved. Both quote the name of a program's own problem first.
+func (e Event) ProblemKey() string {
+	if parts := strings.SplitN(e.Text, `"`, 3); e.Name == problem.OfProgram && len(parts) == 3 {
+		return e.Name + "/" + parts[1]
+	}
+	return e.Name
+}
+
 // MaxAbout limits the length of Event.About.
 const MaxAbout = 8
 

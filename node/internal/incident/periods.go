@@ -74,10 +74,10 @@ func periodsOf(journal []events.Event, limit int) []*period {
 		case "problem":
 			r.onProblem(e)
 		case "problem_solved":
-			for _, p := range r.open[problemKey(e)] {
+			for _, p := range r.open[e.ProblemKey()] {
 				p.end(e.Time)
 			}
-			delete(r.open, problemKey(e))
+			delete(r.open, e.ProblemKey())
 		case "stopped", "crashed":
 			r.onStopped(e)
 		case "started":
@@ -88,14 +88,6 @@ func periodsOf(journal []events.Event, limit int) []*period {
 		p.closeLastCause(p.to)
 	}
 	return r.all
-}
-
-// problemKey pairs the events problem and problem_solved. Both quote the name of a program's own problem first.
-func problemKey(e events.Event) string {
-	if parts := strings.SplitN(e.Text, `"`, 3); e.Name == problem.OfProgram && len(parts) == 3 {
-		return e.Name + "/" + parts[1]
-	}
-	return e.Name
 }
 
 func (r *reader) begin(subject, code string, at time.Time) *period {
@@ -114,7 +106,7 @@ func (r *reader) onProblem(e events.Event) {
 	if problem.Is(e.Name, problem.BlamesOthers) && len(e.About) > 0 {
 		machines = e.About
 	}
-	open := slices.DeleteFunc(r.open[problemKey(e)], func(p *period) bool {
+	open := slices.DeleteFunc(r.open[e.ProblemKey()], func(p *period) bool {
 		if !slices.Contains(machines, p.subject) {
 			p.end(e.Time)
 		}
@@ -139,7 +131,7 @@ func (r *reader) onProblem(e events.Event) {
 			}
 		}
 	}
-	r.open[problemKey(e)] = open
+	r.open[e.ProblemKey()] = open
 }
 
 func (r *reader) onStopped(e events.Event) {
