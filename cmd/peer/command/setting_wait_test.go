@@ -20,7 +20,7 @@ type frameRate struct{ FPS int }
 
 func (r frameRate) Validate() error {
 	if r.FPS > 60 {
-		return errors.New("too\x1b fast")
+		return errors.New("too\x1b fast\nfor a camera")
 	}
 	return nil
 }
@@ -60,7 +60,7 @@ func TestSettingWait(t *testing.T) {
 	check(`set rate {"FSP":5} --wait cameras`, 1, `box1 +applied +1 +unknown fields: "FSP"`, `version 1 .* is stored.*box1 ignores "FSP".*setting delete rate`)
 	check(`set rate {"FPS":5} --wait cameras`, 0, `^2\nINSTANCE.*\nbox1 +applied +2 +-\n$`, `^$`)
 	check(`get rate`, 0, `"FPS": 5`, `^$`)
-	check(`set rate {"FPS":99} --wait cameras`, 1, `box1 +refused +3 .*fast`, `it is refused.*acme cluster .*setting rollback rate 2\n`)
+	check(`set rate {"FPS":99} --wait cameras`, 1, `box1 +refused +3 .*fast`, `it is refused.*fast; for a camera.*acme cluster .*setting rollback rate 2\n`)
 	for ctx.Err() == nil { // get reads another report, which may come later
 		if _, _, stderr := run("get rate"); stderr != "" {
 			break
