@@ -19,6 +19,8 @@ import (
 	"testing"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/node"
@@ -197,4 +199,48 @@ func TestRowKeysAndSecretsAreHidden(t *testing.T) {
 			t.Errorf("for an operator, %s must have the key, and not the value: %s", where, text)
 		}
 	}
+}
+
+func TestMaskTellsRowsFromOrdinaryLocks(t *testing.T) {
+	t.Parallel()
+	cfg, ctx := node.Config{DataDir: testenv.ShortDir(t), EtcdConfig: noFsync}, testContext(t, time.Minute)
+	n := start(t, cfg)
+	orders := recipes.NewTable[int](n, "orders")
+	if err := recipes.Transact(ctx, n, func(tx *recipes.Tx) error { orders.Put(tx, markedKey, 1); return nil }); err != nil {
+		t.Fatal(err)
+	}
+	must(n.Mutex("export/orders/daily").Lock(ctx))
+	shipping := must(n.Recipes().Register(ctx, recipes.Instance{Service: "shipping", Addr: recipes.NoAddr}))
+	billing := must(n.Recipes().Register(ctx, recipes.Instance{Service: "billing", Addr: recipes.NoAddr}))
+	work, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	begun := make(chan struct{}, 2)
+	hang := func() error { begun <- struct{}{}; <-work.Done(); return nil }
+	running.Go(func() {
+		shipping.RunAssigned(work, slices.Values([]string{"orders/eu"}), func(context.Context, string, *recipes.Held) error { return hang() })
+	})
+	running.Go(func() {
+		orders.Reconcile(work, recipes.Reconciler[int]{Among: billing, Run: func(context.Context, recipes.Row[int], *recipes.Held) error { return hang() }})
+	})
+	<-begun
+	<-begun
+	get := func(path string) string {
+		return crawl(n.Handler(node.HandlerOptions{Hosts: []string{"example.com"}}), path)[path]
+	}
+	requireNames := func(when string) {
+		t.Helper()
+		locks := get("/v1/locks")
+		isMissing := func(name string) bool { return !strings.Contains(locks, name) }
+		if !isMissing(markedKey) || slices.ContainsFunc([]string{"export/orders/daily", "shipping/orders/eu", "billing/orders/#"}, isMissing) {
+			t.Errorf("%s: %s", when, locks)
+		}
+	}
+	requireNames("while the reconciler runs")
+	if service := get("/v1/services/shipping"); !strings.Contains(service, "orders/eu") {
+		t.Errorf("the key of RunAssigned is missing: %s", service)
+	}
+	must(n.Etcd().Delete(ctx, "/quorate/v1/svc/billing/", clientv3.WithPrefix()))
+	requireNames("without its registration")
 }

@@ -24,6 +24,8 @@ type Mask struct {
 	IsTable func(service, table string) bool
 	// IsSecret reports whether a setting may be secret. It may be nil.
 	IsSecret func(setting string) bool
+
+	store *Store // if set, it tells the present holders of ordinary locks from those of rows
 }
 
 // All hides whatever could be a row's key or a secret. It needs no store.
@@ -34,17 +36,38 @@ func All() Mask {
 // rowRedacted replaces the text of an error about a row.
 const rowRedacted = "the reason is not shown here, since it may quote a row; see it on the machine: peer status, or peer events"
 
+// splitLockName returns the first two parts of a name that has the form of a row's lock.
+func splitLockName(name string) (pair serviceTable, ok bool) {
+	parts := strings.SplitN(name, "/", 3)
+	if len(parts) < 3 {
+		return pair, false
+	}
+	return serviceTable{parts[0], parts[1]}, true
+}
+
 // Lock returns a lock's name. In that of a row, "#" and the fence replace the key; a fence of 0 is left out.
 func (m Mask) Lock(name string, fence int64) string {
-	parts := strings.SplitN(name, "/", 3)
-	if m.IsTable == nil || len(parts) < 3 || !m.IsTable(parts[0], parts[1]) {
+	pair, ok := splitLockName(name)
+	if m.IsTable == nil || !ok || !m.IsTable(pair.service, pair.table) {
 		return name
 	}
-	name = parts[0] + "/" + parts[1] + "/#"
+	name = pair.service + "/" + pair.table + "/#"
 	if fence != 0 {
 		name += strconv.FormatInt(fence, 10)
 	}
 	return name
+}
+
+// heldLock is Lock for one that is held now. Unlike an event, that can be compared with the running reconcilers.
+func (m Mask) heldLock(name string, fence int64) string {
+	if pair, ok := splitLockName(name); ok && m.store != nil && fence != 0 {
+		if isRow, known := m.store.mayBeRow(pair, fence); isRow {
+			return All().Lock(name, fence)
+		} else if known {
+			return name
+		}
+	}
+	return m.Lock(name, fence)
 }
 
 // LockInfo hides a row's key in the name of a lock, and in the keys of its claims.
@@ -54,7 +77,7 @@ func (m Mask) LockInfo(l recipes.LockInfo) recipes.LockInfo {
 	if len(claims) > 0 {
 		fence = claims[0].Fence
 	}
-	name := m.Lock(l.Name, fence)
+	name := m.heldLock(l.Name, fence)
 	if name == l.Name {
 		return l
 	}
@@ -76,7 +99,7 @@ func (m Mask) Assignments(service string, all []recipes.Assignment) []recipes.As
 
 func (m Mask) assignedKey(service, key string, fence int64) string {
 	prefix := url.PathEscape(service) + "/"
-	return strings.TrimPrefix(m.Lock(prefix+key, fence), prefix)
+	return strings.TrimPrefix(m.heldLock(prefix+key, fence), prefix)
 }
 
 // quoted matches the result of %q, also if the text was truncated within it.
@@ -134,6 +157,8 @@ func (m Mask) Problem(p problem.Problem) problem.Problem {
 		if p.Why = rowRedacted; found && strings.HasPrefix(process, "in the process ") {
 			p.Why = process + "; " + rowRedacted
 		}
+	case p.Code == "value-corrupt" && m.IsTable != nil && strings.Contains(p.Why, "the key "):
+		p.Why, p.Do = "the keys are not shown here, since they may be those of rows", "see them and their repair on that machine: peer status"
 	case setting != nil && problem.Is(p.Code, problem.FromRecipe) && m.isSecret(unquote(setting[1])):
 		p.Why = settingform.Redacted
 	}
@@ -151,6 +176,9 @@ func (m Mask) Problems(all []problem.Problem) []problem.Problem {
 
 // Event hides rows' keys and the program's texts about secret settings.
 func (m Mask) Event(e events.Event) events.Event {
+	if m.store != nil && e.Time.Before(m.store.DataSince()) { // the store may lack the tables of that time
+		m.IsTable = All().IsTable
+	}
 	if e.Problem != nil {
 		if p := m.Problem(*e.Problem); p != *e.Problem {
 			e.Problem, e.Text = &p, p.String()

@@ -5,6 +5,7 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/events"
@@ -23,6 +24,18 @@ func TestOtherNamesStay(t *testing.T) {
 	} {
 		if got := cameras.Event(e); got.Name != e.Name || got.Text != e.Text || got.Error != e.Error || got.Problem != e.Problem {
 			t.Errorf("%+v became %+v", e, got)
+		}
+	}
+}
+
+// The store cannot tell whether a name in an event about other data was a table's.
+func TestEventsOfEarlierDataAreHidden(t *testing.T) {
+	paired := time.Now()
+	m := cameras
+	m.store = &Store{DataSince: func() time.Time { return paired }}
+	for at, want := range map[time.Time]string{paired.Add(-time.Second): "workers/doors/#", paired: "workers/doors/front"} {
+		if got := m.Event(events.Event{Type: "lock_lost", Name: "workers/doors/front", Time: at}); got.Name != want {
+			t.Errorf("got %s, want %s", got.Name, want)
 		}
 	}
 }
@@ -47,6 +60,7 @@ func FuzzKeyIsHidden(f *testing.F) {
 			{Type: "problem_solved", Text: truncate("resolved: a callback of the lock %q hangs", lock)},
 			{Type: "key_failed", Name: "cameras", Text: truncate("the work on row %q has failed", key), Error: key},
 			{Type: "key_failed", Name: "workers", Text: truncate("the work on key %q has failed", "cameras/"+key), Error: key},
+			{Type: "problem", Problem: &problem.Problem{Code: "value-corrupt", Why: fmt.Sprintf("the key %q", key), Do: "restore --key " + key}},
 			{Type: "value_altered", Name: "cameras", Error: truncate("row %q: a field is dropped", key)},
 			{Type: "setting_unknown_fields", Name: "password", Text: "version 2 has fields that this program ignores: " + key},
 		} {
@@ -55,4 +69,12 @@ func FuzzKeyIsHidden(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestUnreadableSecretMark(t *testing.T) {
+	var s Store
+	s.failedAt.Store(new(time.Now().Add(time.Hour)))
+	if !s.Mask(false).isSecret("port") || s.Mask(true).isSecret("port") {
+		t.Error("a setting whose mark cannot be read must be hidden, except from operators")
+	}
 }

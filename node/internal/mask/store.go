@@ -21,23 +21,35 @@ const (
 
 // A Store finds out what to hide by serializable reads, so it needs no quorum. What it cannot read is hidden.
 type Store struct {
-	Etcd func() *clientv3.Client
+	Etcd      func() *clientv3.Client
+	DataSince func() time.Time // when the node has started, or was last given other data
 
 	tables   sync.Map // the names of known tables; events outlast a table's rows
 	failedAt atomic.Pointer[time.Time]
+	running  atomic.Pointer[reconcilers]
 }
 
-// Mask returns a mask for secret settings, which also hides rows' keys unless showRows is set.
+// Mask returns a mask for secret settings, which also hides rows' keys unless showRows is set. Those who may see
+// the keys may also read secrets, so for them a failed read hides nothing.
 func (s *Store) Mask(showRows bool) Mask {
 	if showRows {
-		return Mask{IsSecret: s.isSecret}
+		return Mask{IsSecret: s.isKnownSecret}
 	}
-	return Mask{IsTable: s.isTable, IsSecret: s.isSecret}
+	return Mask{IsTable: s.isTable, IsSecret: s.isSecret, store: s}
 }
 
 func (s *Store) isSecret(setting string) bool {
-	secret, known := s.exists(settingform.SecretMarkKey(settingform.CurrentRoot + url.PathEscape(setting) + "/now"))
+	secret, known := s.exists(secretMarkKey(setting))
 	return secret || !known
+}
+
+func (s *Store) isKnownSecret(setting string) bool {
+	secret, _ := s.exists(secretMarkKey(setting))
+	return secret
+}
+
+func secretMarkKey(setting string) string {
+	return settingform.SecretMarkKey(settingform.CurrentRoot + url.PathEscape(setting) + "/now")
 }
 
 func (s *Store) isTable(escapedService, table string) bool {
