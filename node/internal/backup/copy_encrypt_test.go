@@ -88,6 +88,8 @@ func TestCompareKeys(t *testing.T) {
 		"it is no member":              {"", "a", "", "", "", false},
 		"other keys":                   {"a", "b", "voter", "", "other keys", false},
 		"the other reports for itself": {"a", "", "voter", "1.10.0", "", false},
+		"both have been downgraded":    {"", "a", "voter", "1.6.0", "", false},
+		"the other is downgraded":      {"a", "a", "voter", "1.6.0", "runs 1.6.0", false},
 		"the other cannot encrypt":     {"a", "", "voter", "1.6.0", "runs 1.6.0", false},
 	} {
 		members := []diagnosis.Member{{ID: "self", Role: "voter"}, {ID: "other", Role: tt.role, Quorate: tt.release}}

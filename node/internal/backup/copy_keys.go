@@ -114,13 +114,16 @@ func (b *Backup) publishFingerprint(ctx context.Context, id string, keys Keys) (
 // reports that this node has no keys while another member has some.
 func compareKeys(own Keys, self string, published map[string]string, members []diagnosis.Member) (differ *problem.Problem, forbidden bool) {
 	for _, m := range members {
-		theirs := published[m.ID]
+		theirs, cannotEncrypt := published[m.ID], m.Quorate != version.Quorate && predatesEncryption.MatchString(m.Quorate)
+		if cannotEncrypt { // a downgrade leaves the fingerprint behind
+			theirs = ""
+		}
 		switch {
 		case m.ID == self, m.Role == "", theirs == own.fingerprint:
 		case own.fingerprint == "":
 			return &problem.Problem{Code: "snapshot-keys-differ", What: "this node copies no snapshots",
 				Why: m.Name + " encrypts its copies, and this node has no keys", Do: "set snapshots.encrypt_to on all machines, or on none"}, true
-		case m.Quorate != version.Quorate && predatesEncryption.MatchString(m.Quorate):
+		case cannotEncrypt:
 			differ = &problem.Problem{Code: "snapshot-keys-differ", What: "another machine may copy snapshots without encryption",
 				Why: m.Name + " runs " + m.Quorate + ", which cannot encrypt them", Do: "upgrade that machine, and set snapshots.encrypt_to on it"}
 		case theirs == "": // it reports that itself, if it is configured to copy
