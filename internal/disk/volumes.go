@@ -21,17 +21,22 @@ type Volumes struct {
 // ReadVolumes reads the kernel's mount table and /etc/fstab. It accesses no other file system.
 func ReadVolumes() Volumes {
 	fstab, _ := os.ReadFile("/etc/fstab")
-	return newVolumes(ReadMounts("/proc/self/mountinfo"), string(fstab))
+	bootedBySystemd := !IsMissing("/run/systemd/system") && IsMissing("/run/systemd/container")
+	return newVolumes(ReadMounts("/proc/self/mountinfo"), string(fstab), bootedBySystemd)
 }
 
-func newVolumes(mounts []Mount, fstab string) Volumes {
-	// A container has all its volumes before it starts, and its fstab is only that of the image. /.dockerenv would be no
-	// sign of one, since machines that were built from an image have it too.
-	if slices.ContainsFunc(mounts, func(m Mount) bool { return m.Point == "/etc/hostname" }) {
+func newVolumes(mounts []Mount, fstab string, bootedBySystemd bool) Volumes {
+	// A container has all its volumes before it starts, and its fstab is only that of the image. Its sign is a mounted
+	// hostname, unless the machine has mounted that itself, as one with a read-only root does. /.dockerenv would be no
+	// sign, since machines that were built from an image have it too.
+	const hostname = "/etc/hostname"
+	named := parseFstab(fstab)
+	isMachine := bootedBySystemd || slices.Contains(named, hostname)
+	if !isMachine && slices.ContainsFunc(mounts, func(m Mount) bool { return m.Point == hostname }) {
 		return Volumes{}
 	}
 	slices.SortStableFunc(mounts, func(a, b Mount) int { return len(a.Point) - len(b.Point) })
-	return Volumes{mounts: mounts, named: parseFstab(fstab)}
+	return Volumes{mounts: mounts, named: named}
 }
 
 // parseFstab returns the mount points, except for directories that are bound onto themselves.
@@ -79,7 +84,8 @@ func (v Volumes) Missing(path, recorded string) string {
 	}
 	given, _ := filepath.Abs(path)
 	for _, point := range append([]string{recorded}, v.named...) {
-		if !isWithin(given, point) && !isWithin(resolved, point) {
+		mayBeLinked := strings.Contains(resolved+"/", "/"+filepath.Base(point)+"/") // as /mnt/x, where /mnt leads to /var/mnt
+		if !isWithin(given, point) && !isWithin(resolved, point) && !(mayBeLinked && isWithin(resolved, resolveParent(point))) {
 			continue // it may be a share whose server is down, and must not be accessed
 		}
 		if p, _ := resolveExisting(point); isWithin(resolved, p) && len(p) > len(at) {
@@ -87,6 +93,12 @@ func (v Volumes) Missing(path, recorded string) string {
 		}
 	}
 	return ""
+}
+
+// resolveParent follows the links above path, without accessing path itself.
+func resolveParent(path string) string {
+	parent, _ := resolveExisting(filepath.Dir(path))
+	return filepath.Join(parent, filepath.Base(path))
 }
 
 func isWithin(path, dir string) bool {

@@ -3,6 +3,7 @@
 package disk
 
 import (
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -37,11 +38,21 @@ func TestMissingVolume(t *testing.T) {
 		{"an overlay", line, point, []Mount{root, {Device: "0:41", Root: "/", Point: point, Type: "overlay"}}, false},
 		{"a chroot", line, point, []Mount{{Device: "0:5", Root: "/", Point: "/proc"}}, false},
 		{"in a container", line, point, []Mount{root, {Device: "8:2", Point: "/etc/hostname"}}, false},
+		{"fstab mounts the hostname", line + "\n/data/name /etc/hostname none bind", "", []Mount{root, {Device: "8:2", Point: "/etc/hostname"}}, true},
 		{"without /proc", line, point, nil, false},
 	} {
-		if got := newVolumes(tt.mounts, tt.fstab).Missing(dir, tt.recorded); (got != "") != tt.missing {
+		if got := newVolumes(tt.mounts, tt.fstab, false).Missing(dir, tt.recorded); (got != "") != tt.missing {
 			t.Errorf("%s: %q is missing", tt.name, got)
 		}
+	}
+	if err := os.Symlink(top, top+"/link"); err != nil {
+		t.Fatal(err)
+	}
+	if newVolumes([]Mount{root}, "UUID=1 "+top+`/link/a\040b ext4`, false).Missing(dir, "") == "" {
+		t.Error("a mount point that fstab names through a link is ignored")
+	}
+	if newVolumes([]Mount{root, {Device: "8:2", Point: "/etc/hostname"}}, line, true).Missing(dir, "") == "" {
+		t.Error("a machine whose systemd has mounted the hostname counts as a container")
 	}
 }
 
