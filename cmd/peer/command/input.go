@@ -185,7 +185,7 @@ func (p *valueParser) parseArg(word string) (json.RawMessage, error) {
 // The last pair may have an error. It wraps bufio.ErrTooLong for a line that is too long.
 func (p *valueParser) parseLines(r io.Reader) iter.Seq2[json.RawMessage, error] {
 	if p.ctx != nil {
-		r = interruptibleReader{p.ctx, r}
+		r = newInterruptibleReader(p.ctx, r)
 	}
 	return func(yield func(json.RawMessage, error) bool) {
 		var pending []string

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"bufio"
 	"context"
 	"io"
 	"os"
@@ -14,14 +15,25 @@ func interruptibly[T any](ctx context.Context, f func() (T, error)) (T, error) {
 	return wait.RunDetached(ctx, make(chan struct{}, 1), f)
 }
 
+// maxInterruptibleRead is large, since each read needs a goroutine.
+const maxInterruptibleRead = 256 << 10
+
 // An interruptibleReader fails as soon as its context is cancelled, even during a read.
 type interruptibleReader struct {
 	ctx context.Context
 	r   io.Reader
+	buf []byte // an abandoned read must not write to the caller's
+}
+
+func newInterruptibleReader(ctx context.Context, r io.Reader) interruptibleReader {
+	return interruptibleReader{ctx, r, make([]byte, maxInterruptibleRead)}
 }
 
 func (r interruptibleReader) Read(p []byte) (int, error) {
-	buf := make([]byte, min(len(p), 64<<10)) // an abandoned read must not write to p
+	if r.ctx.Err() != nil { // an abandoned read may still use buf
+		return 0, context.Cause(r.ctx)
+	}
+	buf := r.buf[:min(len(p), len(r.buf))]
 	n, err := interruptibly(r.ctx, func() (int, error) { return r.r.Read(buf) })
 	if r.ctx.Err() != nil { // Ctrl-C also stops the writer of a pipe, which looks like the end of the input
 		return 0, context.Cause(r.ctx)
@@ -30,34 +42,19 @@ func (r interruptibleReader) Read(p []byte) (int, error) {
 }
 
 // stdin returns the standard input, for reads that stop at the first Ctrl-C.
-func (c *call) stdin() io.Reader { return interruptibleReader{c.ctx, c.app.Reader} }
+func (c *call) stdin() io.Reader { return newInterruptibleReader(c.ctx, c.app.Reader) }
 
-// openInput opens a file that may be a pipe or a terminal. Opening and reading stop at the first Ctrl-C.
+// openInput opens a file that may be a pipe, a terminal, or on a share that hangs. Opening and reading stop at the first
+// Ctrl-C.
 func (c *call) openInput(path string) (io.ReadCloser, error) {
 	f, err := interruptibly(c.ctx, func() (*os.File, error) { return os.Open(path) })
 	if err != nil {
 		return nil, err
 	}
-	if fi, err := f.Stat(); err == nil && fi.Mode().IsRegular() {
-		return regularInput{c.ctx, f}, nil
-	}
 	return struct {
 		io.Reader
 		io.Closer
-	}{interruptibleReader{c.ctx, f}, f}, nil
-}
-
-// A regularInput checks its context between reads. They do not wait for a writer, so they need no goroutine and no copy.
-type regularInput struct {
-	ctx context.Context
-	io.ReadCloser
-}
-
-func (r regularInput) Read(p []byte) (int, error) {
-	if r.ctx.Err() != nil {
-		return 0, context.Cause(r.ctx)
-	}
-	return r.ReadCloser.Read(p)
+	}{bufio.NewReaderSize(newInterruptibleReader(c.ctx, f), maxInterruptibleRead), f}, nil
 }
 
 // readConfig reads a configuration file, which may be a pipe.

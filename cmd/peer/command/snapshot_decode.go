@@ -16,6 +16,7 @@ import (
 	"strconv"
 
 	agefile "filippo.io/age"
+	"filippo.io/age/armor"
 
 	"github.com/quorate/quorate/embed/memberdir"
 )
@@ -57,6 +58,8 @@ func decode(ctx context.Context, source io.Reader, keys keySource) (*decoder, er
 				return d, nil
 			}
 			inner, err = decrypt(d.Reader, keys)
+		case "armor": // as "age -a" writes it
+			inner = armor.NewReader(d.Reader)
 		case "gzip":
 			inner, err = gzip.NewReader(d.Reader)
 		case "bzip2":
@@ -104,7 +107,8 @@ func detectEncoding(r *bufio.Reader) string {
 		head, _ = r.Peek(size)
 	}
 	for encoding, magic := range map[string]string{
-		"gzip": "\x1f\x8b", "bzip2": "BZh", "zstd": "\x28\xb5\x2f\xfd", "xz": "\xfd7zX", "lz4": "\x04\x22\x4d\x18", encodingAge: memberdir.AgeMagic,
+		"gzip": "\x1f\x8b", "bzip2": "BZh", "zstd": "\x28\xb5\x2f\xfd", "xz": "\xfd7zX", "lz4": "\x04\x22\x4d\x18",
+		encodingAge: memberdir.AgeMagic, "armor": armor.Header[:size],
 	} {
 		if bytes.HasPrefix(head, []byte(magic)) {
 			return encoding
@@ -153,7 +157,7 @@ func (d *decoder) startProgram(ctx context.Context, program string) (io.Reader, 
 	}
 	var stderr limitedBuffer
 	out, w := io.Pipe()
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = interruptibleReader{ctx, d.Reader}, w, &stderr
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = newInterruptibleReader(ctx, d.Reader), w, &stderr
 	if err := cmd.Start(); err != nil {
 		cancel()
 		return nil, fmt.Errorf("the file is %s-compressed, so %[1]s must be installed: %w", program, err)
