@@ -157,6 +157,36 @@ func TestLateSideVolumes(t *testing.T) {
 	awaitVolumeRestart(t, n)
 }
 
+func TestEraseNeedsAllVolumes(t *testing.T) {
+	t.Parallel()
+	testenv.Long(t)
+	if !testenv.InOwnMounts(t) {
+		return
+	}
+	wal, files := newVolume(t), newVolume(t)
+	cfg := node.Config{DataDir: testenv.ShortDir(t), WALDir: wal.point, Files: node.FilesConfig{Dir: files.point}, EtcdConfig: noFsync}
+	start(t, cfg).Close()
+	erase := func() error {
+		_, err := node.Erase(node.Config{DataDir: cfg.DataDir}, node.EraseOptions{Confirmed: true})
+		return err
+	}
+	for _, v := range []volume{wal, files} {
+		v.unmount()
+		if err := erase(); !errors.Is(err, disk.ErrNotMounted) {
+			t.Fatalf("without %s: %v", v.point, err)
+		}
+		if v == wal {
+			if _, err := node.Reset(cfg); !errors.Is(err, disk.ErrNotMounted) {
+				t.Fatalf("Reset: %v", err)
+			}
+		}
+		v.mount()
+	}
+	if err := erase(); err != nil {
+		t.Error(err)
+	}
+}
+
 // Nothing knows of the volume, so the node begins on its bare mount point.
 func TestRealDataMountedOver(t *testing.T) {
 	t.Parallel()

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"os"
 	"syscall"
 	"time"
@@ -30,7 +31,7 @@ func Reset(cfg Config) (kept string, err error) {
 		return "", datadir.Refuse("there is no data directory "+cfg.DataDir, err.Error(), "name the directory of the node, as its configuration has it", err)
 	}
 	dir := cfg.toEnv().Dir()
-	if err := dir.CheckMounted(dir.Path); err != nil { // the lock would put the bare mount point in use
+	if err := cmp.Or(datadir.CheckRequired(cfg.RequirePaths), dir.CheckMounted(dir.Path)); err != nil { // the lock would put the bare mount point in use
 		return "", err
 	}
 	defer func() { // after the lock is free
@@ -46,7 +47,7 @@ func Reset(cfg Config) (kept string, err error) {
 	if s, err := dir.LoadState(); err == nil && dir.WAL == "" {
 		dir.WAL = s.WALDir
 	}
-	if err := dir.CheckWALOwner(); err != nil {
+	if err := cmp.Or(dir.CheckMounted(dir.WAL), dir.CheckWALOwner()); err != nil {
 		return "", err
 	}
 	return dir.Reset(time.Now())

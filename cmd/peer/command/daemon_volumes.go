@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"os"
+	"path/filepath"
 
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/node"
@@ -32,4 +33,18 @@ func (s *daemonConfig) checkSecretVolumes() error {
 		return s.checkVolumes()
 	}
 	return nil
+}
+
+// requiredPaths returns require_paths of the environment, or of the default configuration if its data is in dir. The
+// command may be a repair, so a configuration with errors does not stop it.
+func (c *call) requiredPaths(dir string) []string {
+	s := &daemonConfig{origins: map[string]string{}}
+	if text, err := c.readConfig(defaultConfig); err == nil {
+		_ = s.readFile(defaultConfig, text)
+	}
+	if given, _ := filepath.Abs(dir); given != filepath.Clean(cmp.Or(s.DataDir, defaultDataDir)) {
+		s.RequirePaths = nil
+	}
+	_ = s.readEnv(os.Environ())
+	return s.RequirePaths
 }

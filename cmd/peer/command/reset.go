@@ -44,7 +44,7 @@ func runReset(c *call) error {
 	if dir == "" {
 		return c.usage("--data-dir is missing", "it names the node to reset; peer run keeps its data in "+defaultDataDir)
 	}
-	cfg := node.Config{DataDir: dir, WALDir: c.path("wal-dir")}
+	cfg := node.Config{DataDir: dir, WALDir: c.path("wal-dir"), RequirePaths: c.requiredPaths(dir)}
 	if c.flags.Bool("erase") {
 		return c.erase(cfg)
 	}

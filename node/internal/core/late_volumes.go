@@ -49,6 +49,14 @@ func (c *Core) recordVolumes() {
 	}
 }
 
+// CheckFilesMounted returns an error if the node has started without the volume of its files.
+func (c *Core) CheckFilesMounted() error {
+	if c.late.files == nil {
+		return nil
+	}
+	return c.late.files
+}
+
 func (c *Core) filesDir() string { return cmp.Or(c.cfg.Files.Dir, c.Dir.Files()) }
 
 // pollLateVolumes stops the node once a volume has arrived that only a new start can use.

@@ -80,7 +80,7 @@ func (d Dir) CheckMounted(dir string) error {
 		return nil
 	}
 	if locked := disk.LockedAbove(dir); locked != "" {
-		return refuseVolume(dir+" cannot be used yet", locked+" is encrypted, and locked", "unlock that directory")
+		return refuseVolume(dir+" cannot be used yet", locked+" is encrypted, and locked or not writable", "unlock that directory; if it is unlocked, make it writable for the node's user")
 	}
 	if d.isInUse(dir) { // this also triggers an automount, so it comes before the mount table is read
 		return nil
@@ -113,15 +113,20 @@ func (d Dir) isInUse(dir string) bool {
 	return len(names) > 0
 }
 
-// CheckVolumes refuses to write the node's data while one of its volumes is missing. required are paths that must exist.
-func (d Dir) CheckVolumes(required []string) error {
-	for _, path := range required {
+// CheckRequired returns an error that wraps [disk.ErrNotMounted] unless all paths exist.
+func CheckRequired(paths []string) error {
+	for _, path := range paths {
 		if _, err := os.Stat(path); err != nil {
 			return refuseVolume("the node waits for "+path, "the configuration requires it: "+err.Error(), "mount or unlock its volume")
 		}
 	}
-	if d.Path == "" {
-		return nil
+	return nil
+}
+
+// CheckVolumes refuses to write the node's data while one of its volumes is missing. required are paths that must exist.
+func (d Dir) CheckVolumes(required []string) error {
+	if err := CheckRequired(required); err != nil || d.Path == "" {
+		return err
 	}
 	if marker := d.join(coveredName); exists(marker) {
 		return refuseVolume(d.Path+" cannot be used yet", "at an earlier start, a volume with this node's real data was mounted over it",

@@ -23,10 +23,12 @@ import (
 type fakeNode struct {
 	status  diagnosis.Status
 	changes []env.Change
+	noFiles error
 }
 
 func (f *fakeNode) Status() diagnosis.Status            { return f.status }
 func (f *fakeNode) Member() *embed.Member               { return nil }
+func (f *fakeNode) CheckFilesMounted() error            { return f.noFiles }
 func (f *fakeNode) ChangeAsync(env.Change, func(error)) {}
 
 func (f *fakeNode) Change(ctx context.Context, c env.Change) error {
@@ -53,6 +55,17 @@ func paired(t *testing.T, role string, quorum bool, others ...string) (*Pairer, 
 		f.status.Members = append(f.status.Members, diagnosis.Member{Name: name, Role: "voter"})
 	}
 	return New(e, f, nil), f
+}
+
+// The machine's files could not be retained with its data, and would later be taken for the other cluster's.
+func TestMoveNeedsVolumeOfFiles(t *testing.T) {
+	pr, f := paired(t, "", false)
+	f.noFiles = errors.New("not mounted")
+	for _, err := range []error{pr.checkCanMove(t.Context(), true), pr.Unpair(t.Context())} {
+		if !errors.Is(err, f.noFiles) {
+			t.Errorf("got %v", err)
+		}
+	}
 }
 
 // A machine never takes a vote or the last replica out of its cluster.

@@ -1,6 +1,7 @@
 package pairer
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/quorate/quorate/internal/problem"
@@ -48,9 +49,9 @@ func (pr *Pairer) checkCanUnpair(wasStandalone bool) error {
 		return problem.Refuse(ErrPairing, "pair-last", "this machine has the only copy of its cluster's data", "unpairing would move that data aside",
 			"leave it paired: it runs standalone as it is, and can invite others")
 	case !s.standalone:
-		return pr.checkSpace()
+		return cmp.Or(pr.CheckFilesMounted(), pr.checkSpace())
 	}
-	return nil
+	return pr.CheckFilesMounted()
 }
 
 // scheduleUnpair records in paired.json that the next start or restart must unpair the node, beginning
