@@ -61,3 +61,16 @@ func TestForgetSparesVersionInUse(t *testing.T) {
 		}
 	})
 }
+
+func TestForgetWaitsForRefusal(t *testing.T) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+		untyped := setting.New(v, "limits", map[string]int{})
+		must(untyped.Set(ctx, map[string]int{"N": 7}))
+		must(untyped.Set(ctx, map[string]int{"N": 5000}))
+		reader := setting.New(v.Process("reader"), "limits", limits{})
+		defer time.AfterFunc(time.Second, func() { reader.Load() }).Stop()
+		if err := untyped.Forget(ctx); !errors.Is(err, setting.ErrRefused) {
+			t.Errorf("got %v", err)
+		}
+	})
+}
