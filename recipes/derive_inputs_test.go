@@ -7,12 +7,15 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 
+	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/wiring"
 	"github.com/quorate/quorate/node/nodetest"
@@ -147,6 +150,49 @@ func TestDeriveReadsOneRevision(t *testing.T) {
 		})
 		defer o.stop()
 		o.wantAfter(time.Second, "false", 2)
+	})
+}
+
+// rangeCounter counts the reads of single keys.
+type rangeCounter struct {
+	pb.KVClient
+	reads *atomic.Int64
+}
+
+func (k rangeCounter) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
+	k.reads.Add(1)
+	return k.KVClient.Range(ctx, in, o...)
+}
+
+// The table needs several scans. The function gets its rows backwards, and every other one is missing.
+func TestDeriveReadsAheadOfManyGets(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		const keys = 1000
+		var reads atomic.Int64
+		seam := embed.Seam{KV: func(kv pb.KVClient) pb.KVClient { return rangeCounter{kv, &reads} }}
+		c := must(recipes.New(w.m.NewClient(seam), recipes.Options{CloseEtcd: true}))
+		defer c.Close(w.ctx)
+		hosts, padding := recipes.NewTable[string](c, "hosts"), strings.Repeat("x", 3000)
+		for i := 0; i < keys; i += 2 {
+			must(w.m.Client().Put(w.ctx, fmt.Sprintf("hosts/%04d", i), fmt.Sprintf(`"%d%s"`, i, padding)))
+		}
+		o := deriveOutput(t, c, func(tx *recipes.Tx) (string, error) {
+			rows := 0
+			for i := keys; i >= 0; i-- {
+				value, found, _ := hosts.Get(tx, fmt.Sprintf("%04d", i))
+				if found && value == fmt.Sprint(i, padding) {
+					rows++
+				}
+			}
+			return fmt.Sprint(rows), nil
+		})
+		defer o.stop()
+		o.wantAfter(time.Second, fmt.Sprint(keys/2), 1)
+		if n := reads.Load(); n > keys/5 {
+			t.Errorf("%d single reads", n)
+		}
+		must(w.m.Client().Put(w.ctx, "hosts/0001", `"1`+padding+`"`))
+		o.wantAfter(time.Second, fmt.Sprint(keys/2+1), 2)
 	})
 }
 

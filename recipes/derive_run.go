@@ -77,6 +77,7 @@ func (d *derivation[R]) read(ctx context.Context, fn func(*Tx) error) error {
 	if d.SkipUndecodable {
 		tx.skipped = new(skippedRows)
 	}
+	tx.scans = map[string]*tableScan{}
 	tx.readBatches(d.inputs.lastKeys, clientv3.WithSerializable())
 	session.Deriving.Add(1)
 	defer func() {
