@@ -49,3 +49,8 @@ func (f *failingKeys[ID]) recordResult(id ID, key string, result term, failed *i
 func isRetryRequest(err error) bool {
 	return backlog.Classify(err, 1, false, backlog.RetryPolicy{}).Uncounted
 }
+
+// retryDelayOf returns the argument of RetryAfter.
+func retryDelayOf(err error) time.Duration {
+	return backlog.Classify(err, 1, false, backlog.RetryPolicy{}).Delay
+}

@@ -342,6 +342,36 @@ func TestReconcileSurvivesPanicOfUnmarshaler(t *testing.T) {
 	})
 }
 
+// lockexec.Run releases the row's lock.
+func TestRetryAfterOfReleasedRow(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		me := must(w.any.Register(w.ctx, recipes.Instance{Service: "gateways", Addr: recipes.NoAddr}))
+		must(w.m.Client().Put(w.ctx, "tunnels/hq", "1"))
+		ctx, cancel := context.WithCancel(w.ctx)
+		var running sync.WaitGroup
+		defer running.Wait()
+		defer cancel()
+		var calls atomic.Int64
+		running.Go(func() {
+			recipes.NewTable[int](w.any, "tunnels").Reconcile(ctx, recipes.Reconciler[int]{Among: me, Run: func(_ context.Context, _ recipes.Row[int], h *recipes.Held) error {
+				calls.Add(1)
+				h.Release(ctx)
+				return recipes.RetryAfter(time.Minute)
+			}})
+		})
+		wantCalls := func(d time.Duration, want int64) {
+			t.Helper()
+			if time.Sleep(d); calls.Load() != want {
+				t.Errorf("%d calls, want %d", calls.Load(), want)
+			}
+		}
+		wantCalls(50*time.Second, 1)
+		wantCalls(20*time.Second, 2)
+		must(w.m.Client().Put(w.ctx, "tunnels/hq", "2"))
+		wantCalls(2*time.Second, 3)
+	})
+}
+
 func TestReconcileSurvivesPanic(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		ctx := t.Context()

@@ -17,7 +17,7 @@ func (e *releasedRowError) Unwrap() error { return e.error }
 
 // recordRelease passes such an error to the part. It spares a lock of several rows, which would all wait for the backoff.
 func (l *reconcileLoop[T]) recordRelease(p *tablePart, key string, value []byte, result term) {
-	if !l.hasLockPerRow() || !result.resignedWithError() || isRetryRequest(result.err) {
+	if !l.hasLockPerRow() || !result.resignedWithError() {
 		return
 	}
 	p.failure.CompareAndSwap(nil, &releasedRowError{result.err, func(ctx context.Context) { l.awaitChange(ctx, key, value) }})
