@@ -139,8 +139,11 @@ func TestCancelledRunIsNoProblem(t *testing.T) {
 		s.check(s.runs.Cancel(s.t.Context(), page.Jobs[0].Ref))
 		s.expect(time.Hour, "a cancelled run", schedule.RunAbandoned, "")
 		s.trigger(false, time.Minute)
-		s.expect(50*time.Second, "during the next run", schedule.RunRunning, "")
-		s.expect(11*time.Second, "after a success", schedule.RunDone, "")
+		during := s.expect(50*time.Second, "during the next run", schedule.RunRunning, "")
+		after := s.expect(11*time.Second, "after a success", schedule.RunDone, "")
+		if !strings.Contains(during.PriorError, "cancelled") || after.PriorError != "" {
+			t.Errorf("the prior error is %q, and then %q", during.PriorError, after.PriorError)
+		}
 	})
 }
 
