@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -56,7 +55,7 @@ func Erase(cfg Config, o EraseOptions) (Erased, error) {
 		}
 		*path = abs
 	}
-	if err := cmp.Or(datadir.CheckRequired(cfg.RequirePaths), dir.CheckMounted(dir.Path)); err != nil { // the volume would keep its data
+	if err := dir.CheckVolumes(cfg.RequirePaths); err != nil { // the volume would keep its data
 		return Erased{}, err
 	}
 	plan, err := dir.PlanErasure() // before locking, which would create a file in an unrelated directory

@@ -179,6 +179,11 @@ func TestEraseNeedsAllVolumes(t *testing.T) {
 			if _, err := node.Reset(cfg); !errors.Is(err, disk.ErrNotMounted) {
 				t.Fatalf("Reset: %v", err)
 			}
+		} else {
+			start(t, cfg).Close()
+			if err := erase(); !errors.Is(err, disk.ErrNotMounted) {
+				t.Fatalf("after a start without files: %v", err)
+			}
 		}
 		v.mount()
 	}

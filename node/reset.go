@@ -31,7 +31,7 @@ func Reset(cfg Config) (kept string, err error) {
 		return "", datadir.Refuse("there is no data directory "+cfg.DataDir, err.Error(), "name the directory of the node, as its configuration has it", err)
 	}
 	dir := cfg.toEnv().Dir()
-	if err := cmp.Or(datadir.CheckRequired(cfg.RequirePaths), dir.CheckMounted(dir.Path)); err != nil { // the lock would put the bare mount point in use
+	if err := dir.CheckVolumes(cfg.RequirePaths); err != nil { // the lock would put the bare mount point in use
 		return "", err
 	}
 	defer func() { // after the lock is free

@@ -2,7 +2,9 @@ package disk
 
 import (
 	"os"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -10,7 +12,14 @@ import (
 // Options are those of its file system.
 type Mount struct{ Device, Root, Point, Type, Source, Options string }
 
-var unescapeMount = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace
+var octalEscape = regexp.MustCompile(`\\[0-3][0-7]{2}`)
+
+func unescapeMount(field string) string {
+	return octalEscape.ReplaceAllStringFunc(field, func(escape string) string {
+		b, _ := strconv.ParseUint(escape[1:], 8, 8)
+		return string([]byte{byte(b)})
+	})
+}
 
 // ReadMounts parses a mountinfo file. It returns nothing if that cannot be read.
 func ReadMounts(file string) (all []Mount) {

@@ -58,8 +58,8 @@ func TestMissingVolume(t *testing.T) {
 
 func TestParseFstab(t *testing.T) {
 	const text = "# /dev/a /old ext4\n\n  UUID=1\t/\text4 defaults 0 1\r\n/swapfile none swap sw\n/srv/ /srv none bind\n/dev/b /torn\n" +
-		`nas:/x /mnt/a\040b/ nfs`
-	if got, want := parseFstab(text), []string{"/", "/mnt/a b"}; !slices.Equal(got, want) {
+		`nas:/x /mnt/\303\244\040b/ nfs`
+	if got, want := parseFstab(text), []string{"/", "/mnt/ä b"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

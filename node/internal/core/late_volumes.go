@@ -57,6 +57,14 @@ func (c *Core) CheckFilesMounted() error {
 	return c.late.files
 }
 
+// filesDirToRecord returns the value of State.FilesDir. An erasure must also know of a volume that is missing.
+func (c *Core) filesDirToRecord() string {
+	if c.late.files != nil {
+		return c.cfg.Files.Dir
+	}
+	return c.Dir.FilesDir
+}
+
 func (c *Core) filesDir() string { return cmp.Or(c.cfg.Files.Dir, c.Dir.Files()) }
 
 // pollLateVolumes stops the node once a volume has arrived that only a new start can use.

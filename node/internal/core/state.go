@@ -24,8 +24,8 @@ func (c *Core) saveSingleState() error {
 	cluster, member := c.Runner.IDs()
 	s := &c.state
 	unchanged := s.EtcdCluster == cluster && s.EtcdMember == member && s.WALDir == c.cfg.WALDir
-	filesMoved := s.FilesDir != c.Dir.FilesDir
-	s.FilesDir = c.Dir.FilesDir
+	filesMoved := s.FilesDir != c.filesDirToRecord()
+	s.FilesDir = c.filesDirToRecord()
 	if s.Started && s.Member && unchanged {
 		if filesMoved || !c.Dir.StateCopyMatches() {
 			if err := c.saveState(); err != nil { // a node must start on a full disk too

@@ -113,20 +113,15 @@ func (d Dir) isInUse(dir string) bool {
 	return len(names) > 0
 }
 
-// CheckRequired returns an error that wraps [disk.ErrNotMounted] unless all paths exist.
-func CheckRequired(paths []string) error {
-	for _, path := range paths {
+// CheckVolumes refuses to write the node's data while one of its volumes is missing. required are paths that must exist.
+func (d Dir) CheckVolumes(required []string) error {
+	for _, path := range required {
 		if _, err := os.Stat(path); err != nil {
 			return refuseVolume("the node waits for "+path, "the configuration requires it: "+err.Error(), "mount or unlock its volume")
 		}
 	}
-	return nil
-}
-
-// CheckVolumes refuses to write the node's data while one of its volumes is missing. required are paths that must exist.
-func (d Dir) CheckVolumes(required []string) error {
-	if err := CheckRequired(required); err != nil || d.Path == "" {
-		return err
+	if d.Path == "" {
+		return nil
 	}
 	if marker := d.join(coveredName); exists(marker) {
 		return refuseVolume(d.Path+" cannot be used yet", "at an earlier start, a volume with this node's real data was mounted over it",
