@@ -238,6 +238,8 @@ func TestMaskTellsRowsFromOrdinaryLocks(t *testing.T) {
 		}
 	}
 	requireNames("while the reconciler runs")
+	must(n.Mutex("topic/orders/mailer").Lock(ctx))
+	eventually(t, "an event names the subscriber", n, func() bool { return strings.Contains(get("/v1/events?follow=false"), "topic/orders/mailer") })
 	if service := get("/v1/services/shipping"); !strings.Contains(service, "orders/eu") {
 		t.Errorf("the key of RunAssigned is missing: %s", service)
 	}

@@ -53,12 +53,17 @@ func secretMarkKey(setting string) string {
 }
 
 func (s *Store) isTable(escapedService, table string) bool {
+	if escapedService == "topic" { // a subscriber holds the lock topic/NAME/SUBSCRIBER
+		if isService, known := s.exists(servicePrefix(escapedService), clientv3.WithPrefix()); known && !isService {
+			return false
+		}
+	}
 	if _, ok := s.tables.Load(table); ok {
 		return true
 	}
 	found, known := s.exists(tableform.RecordRoot + table)
 	if known && !found { // rows that no transaction has written leave no record
-		found, known = s.exists(kinds.Root+kinds.Services.Keys+"/"+escapedService+"/", clientv3.WithPrefix())
+		found, known = s.exists(servicePrefix(escapedService), clientv3.WithPrefix())
 		if found {
 			found, known = s.exists(tableform.RowPrefix(table), clientv3.WithPrefix())
 		}
@@ -67,6 +72,10 @@ func (s *Store) isTable(escapedService, table string) bool {
 		s.tables.Store(table, true)
 	}
 	return found || !known
+}
+
+func servicePrefix(escaped string) string {
+	return kinds.Root + kinds.Services.Keys + "/" + escaped + "/"
 }
 
 func (s *Store) exists(key string, opts ...clientv3.OpOption) (found, known bool) {
