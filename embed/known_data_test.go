@@ -89,6 +89,7 @@ func waysToData(t *testing.T, m *embed.Member, c embed.Config) map[string]func(c
 	for name, read := range localReads(dial(t, c.Socket)) {
 		ways[name+" on the socket"] = read
 	}
+	ways["Leases"] = func(ctx context.Context) error { _, err := m.Client().Leases(ctx); return err }
 	ways["SendSnapshot"] = func(ctx context.Context) error { return m.SendSnapshot(ctx, io.Discard) }
 	ways["SaveSnapshot"] = func(ctx context.Context) error {
 		_, err := m.SaveSnapshot(ctx, filepath.Join(t.TempDir(), "s.db"))

@@ -23,7 +23,8 @@ import (
 type retryLease struct {
 	pb.LeaseClient
 	Caller
-	leaderLoss *leaderLoss
+	leaderLoss     *leaderLoss
+	awaitKnownData func(context.Context) error
 }
 
 func (r *retryLease) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, o ...grpc.CallOption) (*pb.LeaseGrantResponse, error) {
@@ -52,6 +53,9 @@ func (r *retryLease) LeaseTimeToLive(ctx context.Context, in *pb.LeaseTimeToLive
 
 func (r *retryLease) LeaseLeases(ctx context.Context, in *pb.LeaseLeasesRequest, o ...grpc.CallOption) (*pb.LeaseLeasesResponse, error) {
 	return retryRead(ctx, r.Caller, func(ctx context.Context) (*pb.LeaseLeasesResponse, error) {
+		if err := r.awaitKnownData(ctx); err != nil {
+			return nil, err
+		}
 		return r.LeaseClient.LeaseLeases(ctx, in, o...)
 	})
 }
