@@ -41,7 +41,7 @@ func (p *programProblem) isShown() bool { return p != nil && (p.expiry == nil ||
 
 // SetProblem shows a problem of the program in its node's status, until it is called with that name and a nil cause, or
 // the client is closed, or the process ends. A problem that has returned within ten minutes is cleared only after ten
-// minutes without it. SetProblem does not block, and needs no quorum. On a plain etcd it shows nothing.
+// minutes without it. SetProblem does not block, and needs no quorum. On a plain etcd, or in an application, it shows nothing.
 //
 // The problem is an advisory. Its Code is program-problem, its Subject is name, and its Why has up to 800 bytes of the
 // text of cause. Whoever may see the status of any machine, or this node's log or journal, sees that text, so keep secrets
