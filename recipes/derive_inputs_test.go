@@ -257,6 +257,19 @@ func TestDeriveRefusesABadHandle(t *testing.T) {
 	})
 }
 
+// As after an upgrade to a build that is stricter, no version is valid.
+func TestDeriveAppliesNoDefaultForInvalidSetting(t *testing.T) {
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		must(setting.New(v, "policy", 0).Set(t.Context(), 7))
+		policy := setting.New(v, "policy", "accept")
+		o := deriveOutput(t, v, func(*recipes.Tx) (string, error) { return policy.Load(), nil })
+		defer o.stop()
+		o.wantAfter(10*time.Second, "nothing", 0)
+		must(policy.Set(t.Context(), "drop"))
+		o.wantAfter(time.Second, "drop", 1)
+	})
+}
+
 // The newest version is invalid for this build, and the search for the last valid one fails once.
 func TestDeriveRepairsAProvisionalSetting(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
