@@ -103,7 +103,7 @@ func (s Stopped) problems(data offlineData) []problem.Problem {
 
 // RecordOfflineChange records a change that this process has made to the directory of a stopped node.
 func RecordOfflineChange(dir datadir.Dir, command, name string) {
-	if !dir.HasJournal() {
+	if !dir.HasJournal() && !dir.HasState() { // a restore into a new directory begins the journal
 		return
 	}
 	lock, err := dir.Lock()
