@@ -46,6 +46,9 @@ func keepHosts(ctx context.Context, src recipes.Source, path string, reload func
 		if err := os.WriteFile(path+".new", []byte(text), 0o644); err != nil {
 			return err
 		}
+		if err := os.Chmod(path+".new", 0o644); err != nil { // a service's umask may keep dnsmasq out
+			return err
+		}
 		if err := os.Rename(path+".new", path); err != nil { // so that dnsmasq never reads half a file
 			return err
 		}
