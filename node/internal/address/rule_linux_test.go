@@ -70,7 +70,10 @@ func TestRule(t *testing.T) {
 		}},
 		"route change": {join: "10.98.0.2", steps: []step{{ip: addPrivate, want: uplink}, {ip: "route add 10.98.0.2 via 10.50.0.254", want: uplink}}},
 		"new default":  {join: "10.7.0.2", steps: []step{{ip: addPrivate, want: uplink}, {ip: "route replace default via 10.50.0.254", want: uplink}}},
-		"paired":       {paired: true, steps: []step{{ip: addPrivate, want: private}, {ip: "route add 10.50.0.2 via 10.98.0.254", want: uplink}}},
+		"paired, renumbered": {paired: true, steps: []step{
+			{ip: addPrivate, want: private}, {ip: flush, want: uplink}, {ip: "address add 10.60.0.1/24 dev lan1", want: "10.60.0.1"},
+		}},
+		"paired": {paired: true, steps: []step{{ip: addPrivate, want: private}, {ip: "route add 10.50.0.2 via 10.98.0.254", want: uplink}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
