@@ -66,3 +66,44 @@ func readUntilReady(t *testing.T, name string, m *embed.Member, want string) {
 		})
 	}
 }
+
+// A disk is rolled back to the time when its member was the sole voter. It must hear the leader before it elects itself.
+func TestFormerSoleVoterFollows(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	newConfig := func() embed.Config {
+		c := fastConfig(t)
+		c.Tick, c.Election = 50*time.Millisecond, 2*time.Second
+		governed(&c)
+		return c
+	}
+	firstConfig, image := newConfig(), filepath.Join(t.TempDir(), "image")
+	first := startReady(t, firstConfig)
+	var others []*embed.Member
+	for i := range 2 {
+		c := newConfig()
+		c.Name, c.RaftID, c.InitialCluster = fmt.Sprint("m", i), 0x100000003039+uint64(i), urls(t, first)
+		eventually(t, "it is admitted", func() bool {
+			return first.Admit(t.Context(), embed.MemberInfo{ID: c.RaftID, Name: c.Name, PeerURLs: []string{c.PeerURL}}) == nil
+		})
+		others = append(others, startReady(t, c))
+		if i == 0 {
+			first.Abandon(t.Context())
+			if err := os.CopyFS(image, os.DirFS(firstConfig.Dir)); err != nil {
+				t.Fatal(err)
+			}
+			first = startReady(t, firstConfig)
+		}
+		eventually(t, "it is promoted", func() bool { return first.Promote(t.Context(), c.RaftID) == nil })
+	}
+	first.Abandon(t.Context())
+	eventually(t, "the others write", func() bool {
+		_, err := others[0].Client().Put(t.Context(), "k", "new")
+		return err == nil
+	})
+	firstConfig.Dir = image
+	first = startReady(t, firstConfig)
+	if r, err := first.Client().Get(t.Context(), "k"); err != nil || len(r.Kvs) != 1 {
+		t.Errorf("it lacks the others' write: %v", err)
+	}
+}

@@ -37,17 +37,6 @@ func ParseSelector(text string) Selector {
 	return Selector{device: text}
 }
 
-// InterfaceOf selects the interface that has addr. It returns the zero Selector if none has.
-func InterfaceOf(addr netip.Addr) Selector {
-	all, _ := list()
-	if i := slices.IndexFunc(all, func(a assignment) bool { return a.addr == addr }); i >= 0 {
-		if device, err := net.InterfaceByIndex(all[i].device); err == nil {
-			return Selector{device: device.Name}
-		}
-	}
-	return Selector{}
-}
-
 // IsValid reports whether s names an interface or a subnet.
 func (s Selector) IsValid() bool { return s != Selector{} }
 

@@ -23,8 +23,8 @@ import (
 type retryLease struct {
 	pb.LeaseClient
 	Caller
-	leaderLoss     *leaderLoss
-	awaitKnownData func(context.Context) error
+	leaderLoss   *leaderLoss
+	awaitCurrent func(context.Context) error
 }
 
 func (r *retryLease) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, o ...grpc.CallOption) (*pb.LeaseGrantResponse, error) {
@@ -47,13 +47,16 @@ func (r *retryLease) LeaseRevoke(ctx context.Context, in *pb.LeaseRevokeRequest,
 
 func (r *retryLease) LeaseTimeToLive(ctx context.Context, in *pb.LeaseTimeToLiveRequest, o ...grpc.CallOption) (*pb.LeaseTimeToLiveResponse, error) {
 	return retryRead(ctx, r.Caller, func(ctx context.Context) (*pb.LeaseTimeToLiveResponse, error) {
+		if err := r.awaitCurrent(ctx); err != nil {
+			return nil, err
+		}
 		return r.LeaseClient.LeaseTimeToLive(ctx, in, o...)
 	})
 }
 
 func (r *retryLease) LeaseLeases(ctx context.Context, in *pb.LeaseLeasesRequest, o ...grpc.CallOption) (*pb.LeaseLeasesResponse, error) {
 	return retryRead(ctx, r.Caller, func(ctx context.Context) (*pb.LeaseLeasesResponse, error) {
-		if err := r.awaitKnownData(ctx); err != nil {
+		if err := r.awaitCurrent(ctx); err != nil {
 			return nil, err
 		}
 		return r.LeaseClient.LeaseLeases(ctx, in, o...)
