@@ -70,10 +70,7 @@ func TestRule(t *testing.T) {
 		}},
 		"route change": {join: "10.98.0.2", steps: []step{{ip: addPrivate, want: uplink}, {ip: "route add 10.98.0.2 via 10.50.0.254", want: uplink}}},
 		"new default":  {join: "10.7.0.2", steps: []step{{ip: addPrivate, want: uplink}, {ip: "route replace default via 10.50.0.254", want: uplink}}},
-		"paired, renumbered": {paired: true, steps: []step{
-			{ip: addPrivate, want: private}, {ip: flush, want: uplink}, {ip: "address add 10.60.0.1/24 dev lan1", want: "10.60.0.1"},
-		}},
-		"paired": {paired: true, steps: []step{{ip: addPrivate, want: private}, {ip: "route add 10.50.0.2 via 10.98.0.254", want: uplink}}},
+		"paired":       {paired: true, steps: []step{{ip: addPrivate, want: private}, {ip: "route add 10.50.0.2 via 10.98.0.254", want: uplink}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -129,11 +126,12 @@ func TestRenumberedWithoutDefaultRoute(t *testing.T) {
 		passed time.Duration
 		want   string
 	}{
-		{ip: "address flush dev lan0\n" + addPrivate, want: private},
-		{ip: flush + "\naddress add 10.60.0.1/24 dev lan1", want: private},
-		{passed: renumberDelay, want: "10.60.0.1"},
+		{ip: "route del default\n" + addPrivate, want: private},
+		{ip: flush, want: private},
+		{passed: renumberDelay, want: private}, // the other network is no new one
+		{ip: "address add 10.60.0.1/24 dev lan1", want: "10.60.0.1"},
 		{ip: addPrivate, want: private},
-		{ip: flush + "\naddress add 10.60.0.1/24 dev lan1", want: private},
+		{ip: flush + "\naddress add 10.70.0.1/24 dev lan1", want: private}, // it waits again
 	} {
 		if _, err := machine.IP(s.ip); err != nil {
 			t.Fatal(err)
@@ -148,6 +146,31 @@ func TestRenumberedWithoutDefaultRoute(t *testing.T) {
 		if err != nil || advertised.String() != s.want {
 			t.Fatalf("step %d %+v: it advertises %v, with the error %v", i, s, advertised, err)
 		}
+	}
+}
+
+// All machines have lost their addresses on the LAN for a while, and have learnt those of each other's uplinks.
+func TestPairedNodeReturnsToItsLAN(t *testing.T) {
+	t.Parallel()
+	machine := newMachine(t)
+	find := bootstrap.OwnAddr{Port: bootstrap.BasePort, Unlisted: true}
+	own := newAdvertiser()
+	own.Names = NewNames(find, bootstrap.Search{}, "")
+	for i, s := range []struct{ ip, peer, want string }{
+		{addPrivate, "10.50.0.2", private},
+		{flush, "10.50.0.2", uplink},
+		{"address add 192.168.1.1/24 dev lan1", "10.99.0.1", uplink},
+		{addPrivate, "10.99.0.1", private},
+	} {
+		if _, err := machine.IP(s.ip); err != nil {
+			t.Fatal(err)
+		}
+		state := rules.State{Peers: []rules.KnownNode{{RPC: netip.MustParseAddrPort(s.peer + ":4781")}}}
+		machine.Do(func() {
+			if got, err := own.Choose(find, state, true); err != nil || got.String() != s.want {
+				t.Errorf("step %d %+v: it advertises %v, with the error %v", i, s, got, err)
+			}
+		})
 	}
 }
 
