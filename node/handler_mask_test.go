@@ -22,6 +22,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/testenv"
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
@@ -245,4 +246,32 @@ func TestMaskTellsRowsFromOrdinaryLocks(t *testing.T) {
 	}
 	must(n.Etcd().Delete(ctx, "/quorate/v1/svc/billing/", clientv3.WithPrefix()))
 	requireNames("without its registration")
+}
+
+// Nobody has looked at the node while the table existed.
+func TestMaskOutlastsTable(t *testing.T) {
+	t.Parallel()
+	n, ctx := start(t, node.Config{EtcdConfig: noFsync}), testContext(t, time.Minute)
+	me := must(n.Recipes().Register(ctx, recipes.Instance{Service: "recorders", Addr: recipes.NoAddr}))
+	must(n.Etcd().Put(ctx, "cameras/"+markedKey, "1"))
+	work, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	begun := make(chan struct{}, 1)
+	running.Go(func() {
+		run := func(ctx context.Context, _ recipes.Row[int], _ *recipes.Held) error {
+			wait.Signal(begun)
+			<-ctx.Done()
+			return nil
+		}
+		recipes.NewTable[int](n, "cameras").Reconcile(work, recipes.Reconciler[int]{Among: me, Run: run})
+	})
+	<-begun
+	must(n.Etcd().Delete(ctx, "cameras/"+markedKey))
+	const path = "/v1/events?follow=false"
+	shown := crawl(n.Handler(node.HandlerOptions{Hosts: []string{"example.com"}}), path)[path]
+	if strings.Contains(shown, markedKey) || !strings.Contains(shown, "recorders/cameras/#") {
+		t.Errorf("the events are %s", shown)
+	}
 }

@@ -176,9 +176,6 @@ func (m Mask) Problems(all []problem.Problem) []problem.Problem {
 
 // Event hides rows' keys and the program's texts about secret settings.
 func (m Mask) Event(e events.Event) events.Event {
-	if m.store != nil && e.Time.Before(m.store.DataSince()) { // the store may lack the tables of that time
-		m.IsTable = All().IsTable
-	}
 	if e.Problem != nil {
 		if p := m.Problem(*e.Problem); p != *e.Problem {
 			e.Problem, e.Text = &p, p.String()

@@ -28,18 +28,6 @@ func TestOtherNamesStay(t *testing.T) {
 	}
 }
 
-// The store cannot tell whether a name in an event about other data was a table's.
-func TestEventsOfEarlierDataAreHidden(t *testing.T) {
-	paired := time.Now()
-	m := cameras
-	m.store = &Store{DataSince: func() time.Time { return paired }}
-	for at, want := range map[time.Time]string{paired.Add(-time.Second): "workers/doors/#", paired: "workers/doors/front"} {
-		if got := m.Event(events.Event{Type: "lock_lost", Name: "workers/doors/front", Time: at}); got.Name != want {
-			t.Errorf("got %s, want %s", got.Name, want)
-		}
-	}
-}
-
 // A text may be truncated anywhere.
 func FuzzKeyIsHidden(f *testing.F) {
 	for _, key := range []string{"", `"`, `\`, "/", "\xff\n", `" lock "`, `the work on key "x"`} {
@@ -69,6 +57,16 @@ func FuzzKeyIsHidden(f *testing.F) {
 			}
 		}
 	})
+}
+
+// The list of locks is older than that of the reconcilers, and one has ended between the two.
+func TestEndedClaimIsHidden(t *testing.T) {
+	m := cameras
+	m.store = &Store{}
+	m.store.running.Store(&reconcilers{fences: map[int64]bool{6: true}, revision: 9, readAt: time.Now().Add(time.Hour)})
+	if ended, held := m.heldLock("a/cameras/b", 5), m.heldLock("a/cameras/b", 6); ended != "a/cameras/#5" || held != "a/cameras/b" {
+		t.Errorf("got %s and %s", ended, held)
+	}
 }
 
 func TestUnreadableSecretMark(t *testing.T) {

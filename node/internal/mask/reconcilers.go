@@ -18,22 +18,23 @@ const reconcilersTTL = time.Second
 // reconcilers are the services and tables whose locks were those of rows at one revision.
 type reconcilers struct {
 	pairs    map[serviceTable]bool
-	revision int64 // 0 if the read has failed
+	fences   map[int64]bool // of all claims
+	revision int64          // 0 if the read has failed
 	readAt   time.Time
 }
 
 // A serviceTable is the beginning of the name of a row's lock. The service is escaped.
 type serviceTable struct{ service, table string }
 
-// mayBeRow reports whether a claim with that fence, which exists now, may be on a row. known is false if the store does
-// not tell.
+// mayBeRow reports whether a claim with that fence may be on a row. known is false if the store does not tell, as when
+// the claim has ended, maybe with its reconciler.
 func (s *Store) mayBeRow(pair serviceTable, fence int64) (isRow, known bool) {
 	r := s.running.Load()
 	if r == nil || time.Since(r.readAt) > reconcilersTTL || (r.revision != 0 && fence > r.revision) {
 		r = s.fetchReconcilers()
 		s.running.Store(r)
 	}
-	return r.pairs[pair], fence <= r.revision
+	return r.pairs[pair], r.fences[fence]
 }
 
 func (s *Store) fetchReconcilers() *reconcilers {
@@ -45,7 +46,7 @@ func (s *Store) fetchReconcilers() *reconcilers {
 	if err != nil {
 		return &reconcilers{readAt: time.Now()}
 	}
-	r := &reconcilers{pairs: map[serviceTable]bool{}, revision: got.Header.Revision, readAt: time.Now()}
+	r := &reconcilers{pairs: map[serviceTable]bool{}, fences: map[int64]bool{}, revision: got.Header.Revision, readAt: time.Now()}
 	type instance struct{ service, id string }
 	registered := map[instance]bool{}
 	for _, kv := range got.Responses[0].GetResponseRange().Kvs {
@@ -62,6 +63,7 @@ func (s *Store) fetchReconcilers() *reconcilers {
 	}
 	// Work that is slow to return keeps its lock after its instance has gone.
 	for _, kv := range got.Responses[1].GetResponseRange().Kvs {
+		r.fences[kv.CreateRevision] = true
 		var claim struct {
 			Instance string `json:"instance"`
 		}

@@ -21,8 +21,7 @@ const (
 
 // A Store finds out what to hide by serializable reads, so it needs no quorum. What it cannot read is hidden.
 type Store struct {
-	Etcd      func() *clientv3.Client
-	DataSince func() time.Time // when the node has started, or was last given other data
+	Etcd func() *clientv3.Client
 
 	tables   sync.Map // the names of known tables; events outlast a table's rows
 	failedAt atomic.Pointer[time.Time]
@@ -59,6 +58,10 @@ func (s *Store) isTable(escapedService, table string) bool {
 		}
 	}
 	if _, ok := s.tables.Load(table); ok {
+		return true
+	}
+	if isRow, _ := s.mayBeRow(serviceTable{escapedService, table}, 0); isRow { // a restore may have removed the table
+		s.tables.Store(table, true)
 		return true
 	}
 	found, known := s.exists(tableform.RecordRoot + table)
