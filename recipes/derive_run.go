@@ -77,7 +77,9 @@ func (d *derivation[R]) read(ctx context.Context, fn func(*Tx) error) error {
 	if d.SkipUndecodable {
 		tx.skipped = new(skippedRows)
 	}
-	tx.scans = map[string]*tableScan{}
+	if d.inputs.isCurrent { // a scan needs quorum
+		tx.scans = map[string]*tableScan{}
+	}
 	tx.readBatches(d.inputs.lastKeys, clientv3.WithSerializable())
 	session.Deriving.Add(1)
 	defer func() {

@@ -39,14 +39,14 @@ func (tx *Tx) scanUpTo(key string) bool {
 		return false
 	}
 	budget, tableEnd := bytesPerScan, clientv3.GetPrefixRangeEnd(tableform.RowPrefix(table))
-	err := tx.c.engine.Stream(tx.ctx, scan.end, tableEnd, func(part []*mvccpb.KeyValue) bool {
+	err := tx.c.engine.StreamLarge(tx.ctx, scan.end, tableEnd, tx.snapshot.rev, func(part []*mvccpb.KeyValue) bool {
 		for _, kv := range part {
 			tx.snapshot.cached[string(kv.Key)] = kv
 			budget -= len(kv.Key) + len(kv.Value)
 		}
 		scan.end = keyrange.After(part)
 		return budget > 0
-	}, clientv3.WithRev(tx.snapshot.rev), clientv3.WithSerializable())
+	})
 	switch {
 	case err != nil: // the single reads report it, unless only the link is too slow
 		tx.scans = nil
