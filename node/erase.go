@@ -24,7 +24,7 @@ type Erased struct {
 
 // Erase is the factory reset of a stopped node. It deletes the node's data, WAL, retained data, snapshots, files,
 // journal, pairing and the secret in DataDir. That cannot be undone. The next start is like the first one.
-// Erase uses only cfg.DataDir, cfg.WALDir and cfg.Files.Dir; the last two may be empty, since the node records them
+// Of cfg, it uses DataDir, RequirePaths, WALDir and Files.Dir; the last two may be empty, since the node records them
 // at each start. The error wraps [ErrInUse] if a node runs there.
 //
 // Erase deletes only names that a node makes, so the program's own files in these directories stay. It

@@ -187,6 +187,14 @@ func TestEraseNeedsAllVolumes(t *testing.T) {
 		}
 		v.mount()
 	}
+	must(node.Reset(cfg))
+	for _, v := range []volume{wal, files} {
+		v.unmount()
+		if err := erase(); !errors.Is(err, disk.ErrNotMounted) {
+			t.Fatalf("after a reset, without %s: %v", v.point, err)
+		}
+		v.mount()
+	}
 	if err := erase(); err != nil {
 		t.Error(err)
 	}

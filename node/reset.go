@@ -11,7 +11,7 @@ import (
 )
 
 // Reset turns the node of cfg into a new node: it next starts without data and with another node ID,
-// and joins its cluster as a new machine does. Reset uses only cfg.DataDir and cfg.WALDir; if WALDir is
+// and joins its cluster as a new machine does. Of cfg, it uses DataDir, RequirePaths and WALDir; if that is
 // empty, it uses the WAL directory that the node last had. The error wraps [ErrInUse] if a node runs
 // there, and [ErrDataDir] if the WAL belongs to a node in another directory, of which DataDir may be a copy.
 //

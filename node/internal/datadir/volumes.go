@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 
 	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/osdep"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -91,12 +92,22 @@ func (d Dir) CheckMounted(dir string) error {
 	if point == "" || dir != d.Path && v.Missing(d.Path, point) == point { // the data does without that volume too
 		return nil
 	}
-	begin := fmt.Sprintf("install -d -o %d -m 0700 %s && touch %s", os.Geteuid(), problem.ShellQuote(dir), problem.ShellQuote(filepath.Join(dir, keepName)))
+	begin := fmt.Sprintf("install -d -o %d -m 0700 %s && touch %s", d.userID(), problem.ShellQuote(dir), problem.ShellQuote(filepath.Join(dir, keepName)))
 	if !exists(point) { // the target of a link
 		begin = "mkdir -p " + problem.ShellQuote(point) + " && " + begin
 	}
 	return refuseVolume(dir+" cannot be used yet", "it belongs on "+point+", which is not mounted",
 		"mount or unlock that volume; only if it is permanently gone, begin without it: "+begin)
+}
+
+// userID returns the node's user. A command such as peer reset may run as root.
+func (d Dir) userID() int {
+	if fi, err := os.Stat(d.Path); err == nil && os.Geteuid() == 0 {
+		if stat, ok := fi.Sys().(*osdep.Stat); ok {
+			return int(stat.Uid)
+		}
+	}
+	return os.Geteuid()
 }
 
 // isInUse ignores unknown files in the data directory, since a product may keep its own there.

@@ -77,7 +77,7 @@ func (pr *Pairer) checkCanMove(ctx context.Context, giveUpData bool) error {
 			"the other machine's data would replace this data, which would be retained under another name",
 			"to use the other machine's data, accept with --give-up-data; to use this machine's data, invite here and accept there")
 	}
-	return cmp.Or(pr.CheckFilesMounted(), pr.checkSpace())
+	return cmp.Or(pr.checkVolumes(), pr.checkSpace())
 }
 
 func errHasOtherMembers(others []string) error {

@@ -30,7 +30,7 @@ var ErrPairing = errors.New("node: pairing refused")
 type Node interface {
 	Status() diagnosis.Status
 	Member() *embed.Member
-	CheckFilesMounted() error // the files are retained with the data, and return with it
+	CheckFilesMounted() error
 	Change(context.Context, env.Change) error
 	ChangeAsync(env.Change, func(error))
 }

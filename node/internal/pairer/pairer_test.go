@@ -60,9 +60,9 @@ func paired(t *testing.T, role string, quorum bool, others ...string) (*Pairer, 
 // The machine's files could not be retained with its data, and would later be taken for the other cluster's.
 func TestMoveNeedsVolumeOfFiles(t *testing.T) {
 	pr, f := paired(t, "", false)
-	f.noFiles = errors.New("not mounted")
+	f.noFiles = datadir.Refuse("the files cannot be used yet", "they are not mounted", "mount them", nil)
 	for _, err := range []error{pr.checkCanMove(t.Context(), true), pr.Unpair(t.Context())} {
-		if !errors.Is(err, f.noFiles) {
+		if !errors.Is(err, f.noFiles) || !errors.Is(err, ErrPairing) {
 			t.Errorf("got %v", err)
 		}
 	}

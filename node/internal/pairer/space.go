@@ -1,6 +1,9 @@
 package pairer
 
 import (
+	"cmp"
+	"errors"
+
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/datadir"
@@ -13,4 +16,13 @@ func (pr *Pairer) checkSpace() error {
 			"there is not enough space for other data on this machine, so nothing was changed", why+", for a new WAL", do+", then run the command again")
 	}
 	return nil
+}
+
+// checkVolumes fails if the files or snapshots could not be retained with this node's data, or return with it.
+func (pr *Pairer) checkVolumes() error {
+	missing, ok := errors.AsType[*problem.Error](cmp.Or(pr.CheckFilesMounted(), pr.Dir.CheckMounted(pr.Dir.Snapshots())))
+	if !ok {
+		return nil
+	}
+	return problem.Refuse(errors.Join(ErrPairing, missing), missing.Code, missing.What+", so nothing was changed", missing.Why, missing.Do)
 }

@@ -49,9 +49,9 @@ func (pr *Pairer) checkCanUnpair(wasStandalone bool) error {
 		return problem.Refuse(ErrPairing, "pair-last", "this machine has the only copy of its cluster's data", "unpairing would move that data aside",
 			"leave it paired: it runs standalone as it is, and can invite others")
 	case !s.standalone:
-		return cmp.Or(pr.CheckFilesMounted(), pr.checkSpace())
+		return cmp.Or(pr.checkVolumes(), pr.checkSpace())
 	}
-	return pr.CheckFilesMounted()
+	return pr.checkVolumes()
 }
 
 // scheduleUnpair records in paired.json that the next start or restart must unpair the node, beginning
