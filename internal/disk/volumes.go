@@ -84,8 +84,7 @@ func (v Volumes) Missing(path, recorded string) string {
 	}
 	given, _ := filepath.Abs(path)
 	for _, point := range append([]string{recorded}, v.named...) {
-		mayBeLinked := strings.Contains(resolved+"/", "/"+filepath.Base(point)+"/") // as /mnt/x, where /mnt leads to /var/mnt
-		if !isWithin(given, point) && !isWithin(resolved, point) && !(mayBeLinked && isWithin(resolved, resolveParent(point))) {
+		if !isWithin(given, point) && !isWithin(resolved, point) && !v.isLinkedAbove(resolved, point) {
 			continue // it may be a share whose server is down, and must not be accessed
 		}
 		if p, _ := resolveExisting(point); isWithin(resolved, p) && len(p) > len(at) {
@@ -95,10 +94,16 @@ func (v Volumes) Missing(path, recorded string) string {
 	return ""
 }
 
-// resolveParent follows the links above path, without accessing path itself.
-func resolveParent(path string) string {
-	parent, _ := resolveExisting(filepath.Dir(path))
-	return filepath.Join(parent, filepath.Base(path))
+// isLinkedAbove reports whether point leads to a directory above resolved, as /mnt/x does if /mnt is a link to /var/mnt.
+// It accesses neither point itself nor an unrelated mount.
+func (v Volumes) isLinkedAbove(resolved, point string) bool {
+	dir, name := filepath.Dir(point), filepath.Base(point)
+	isUnrelated := func(m Mount) bool { return isWithin(dir, m.Point) && !isWithin(resolved, m.Point) }
+	if !strings.Contains(resolved+"/", "/"+name+"/") || slices.ContainsFunc(v.mounts, isUnrelated) {
+		return false
+	}
+	dir, _ = resolveExisting(dir)
+	return isWithin(resolved, filepath.Join(dir, name))
 }
 
 func isWithin(path, dir string) bool {

@@ -51,6 +51,9 @@ func TestMissingVolume(t *testing.T) {
 	if newVolumes([]Mount{root}, "UUID=1 "+top+`/link/a\040b ext4`, false).Missing(dir, "") == "" {
 		t.Error("a mount point that fstab names through a link is ignored")
 	}
+	if newVolumes([]Mount{root, {Device: "0:50", Point: top + "/link"}}, "", false).isLinkedAbove(dir, top+"/link/a b") {
+		t.Error("an unrelated share, which may hang, was accessed")
+	}
 	if newVolumes([]Mount{root, {Device: "8:2", Point: "/etc/hostname"}}, line, true).Missing(dir, "") == "" {
 		t.Error("a machine whose systemd has mounted the hostname counts as a container")
 	}

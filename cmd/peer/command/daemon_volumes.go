@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"os"
-	"path/filepath"
 
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/node"
@@ -42,7 +41,8 @@ func (c *call) requiredPaths(dir string) []string {
 	if text, err := c.readConfig(defaultConfig); err == nil {
 		_ = s.readFile(defaultConfig, text)
 	}
-	if given, _ := filepath.Abs(dir); given != filepath.Clean(cmp.Or(s.DataDir, defaultDataDir)) {
+	given, _ := os.Stat(dir)
+	if configured, _ := os.Stat(cmp.Or(s.DataDir, defaultDataDir)); !os.SameFile(given, configured) {
 		s.RequirePaths = nil
 	}
 	_ = s.readEnv(os.Environ())
